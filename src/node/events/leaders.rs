@@ -61,7 +61,8 @@ impl LeaderChanges {
         is_due.then(|| self.take_event(map, &problem_of))
     }
 
-    fn causes(&self, map: &ClusterMap, problem_of: &impl Fn(&NodeId) -> Option<String>) -> BTreeSet<String> {
+    /// Names the cause of the changes. Several causes each get their number of partitions.
+    fn causes(&self, map: &ClusterMap, problem_of: &impl Fn(&NodeId) -> Option<String>) -> String {
         let cause = |(&partition, former): (&usize, &NodeId)| {
             let group = &map.groups[partition];
             match problem_of(former) {
@@ -78,15 +79,22 @@ impl LeaderChanges {
                 None => "a leader was late or has restarted".to_owned(),
             }
         };
-        self.former.iter().map(cause).collect()
+        let mut counts = BTreeMap::<String, usize>::new();
+        self.former.iter().map(cause).for_each(|cause| *counts.entry(cause).or_default() += 1);
+        let describe = |(cause, &count): (&String, &usize)| match counts.len() {
+            1 => cause.clone(),
+            _ => format!("{cause} ({})", super::partitions(count)),
+        };
+        listed(counts.iter().map(describe).collect(), "; ")
     }
 
     fn take_event(&mut self, map: &ClusterMap, problem_of: &impl Fn(&NodeId) -> Option<String>) -> Event {
-        let causes = listed(self.causes(map, problem_of));
+        let causes = self.causes(map, problem_of);
         let former = std::mem::take(&mut self.former);
-        let from = listed(former.values().map(NodeId::to_string).collect());
+        let from = listed(former.values().map(NodeId::to_string).collect(), " and ");
         let to = listed(
             former.keys().flat_map(|partition| &self.leaders[*partition]).map(NodeId::to_string).collect(),
+            " and ",
         );
         let text = format!(
             "the lead of {} has moved from {from} to {to}, because {causes}",
@@ -96,9 +104,9 @@ impl LeaderChanges {
     }
 }
 
-fn listed(names: BTreeSet<String>) -> String {
+fn listed(names: BTreeSet<String>, separator: &str) -> String {
     let more = (names.len() > NAMES_MAX).then(|| "more".to_owned());
-    names.into_iter().take(NAMES_MAX).chain(more).collect::<Vec<_>>().join(" and ")
+    names.into_iter().take(NAMES_MAX).chain(more).collect::<Vec<_>>().join(separator)
 }
 
 #[cfg(test)]
@@ -124,5 +132,19 @@ mod tests {
         assert_eq!(update(0, 9300), Some((9100, text(&nodes[0], &nodes[1]))));
         assert_eq!(update(0, 9300 + QUIET_MS), Some((9300, text(&nodes[1], &nodes[0]))));
         assert_eq!(update(0, 99_000), None);
+    }
+
+    #[test]
+    fn each_of_several_causes_has_its_partitions() {
+        let (map, mut changes) = (sample_map(), LeaderChanges::default());
+        let nodes = [node(1), node(2), node(3)];
+        let mut update = |first: [usize; 3], now_ms| {
+            let current = (0..map.groups.len()).map(|at| Some(&nodes[first.get(at).copied().unwrap_or(2)]));
+            changes.update(current, &map, |_| Some("is lost".to_owned()), now_ms)
+        };
+        update([0, 0, 1], 0);
+        update([2; 3], 1);
+        let text = update([2; 3], 1 + QUIET_MS).unwrap().text;
+        assert!(text.ends_with("because n1 is lost (2 partitions); n2 is lost (1 partition)"), "{text}");
     }
 }

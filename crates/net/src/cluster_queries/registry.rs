@@ -5,7 +5,7 @@ use crate::link::Link;
 use crate::system::wall_us;
 use core::cell::{Cell, RefCell};
 use core::time::Duration;
-use ringfort_session::{NodeFrame, ProxyAnswer, ProxyIdentity, Query, QueryFrame};
+use ringfort_session::{Event, EventKind, NodeFrame, ProxyAnswer, ProxyIdentity, Query, QueryFrame};
 use ringfort_wire::FrameKind;
 use std::io;
 use std::rc::Rc;
@@ -65,9 +65,25 @@ impl ProxyRegistry {
         let proxy =
             Rc::new(KnownProxy { identity, requests, heard_s: now_s().into(), asked_at: None.into() });
         self.insert(&proxy)?;
-        proxy.relay(link, queue).await.inspect_err(|_| self.incomplete_at.set(Instant::now()))?;
+        if let Err(error) = proxy.relay(link, queue).await {
+            self.incomplete_at.set(Instant::now());
+            self.record_if_lost(&proxy.identity).await;
+            return Err(error);
+        }
         self.proxies.borrow_mut().retain(|known| !Rc::ptr_eq(known, &proxy));
         Ok(())
+    }
+
+    /// Records the loss of a proxy whose link has failed, unless it registers again: this node may have been paused.
+    async fn record_if_lost(&self, proxy: &ProxyIdentity) {
+        let failed_ms = wall_us() / 1000;
+        sleep(2 * REGISTRATION_WAIT).await;
+        let is_linked =
+            |known: &Rc<KnownProxy>| known.identity.port_id == proxy.port_id && !known.requests.is_closed();
+        // The loss of a node's proxy port is that of the node, which has its own event.
+        if !proxy.is_in_node && !self.proxies.borrow().iter().any(is_linked) {
+            Event::trouble(EventKind::Node, format!("proxy {} is lost", proxy.name), failed_ms).record();
+        }
     }
 
     fn insert(&self, new: &Rc<KnownProxy>) -> io::Result<()> {
