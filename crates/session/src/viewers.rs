@@ -38,14 +38,14 @@ mod tests {
         let nodes = format!(r#""node_ids":["a"],"nodes":[{{"ports":[{port}],"largest":null}}]"#);
         let report = format!(r#"{{{nodes},"proxies":[{{"name":"p","port":{port}}}]}}"#);
         for (rules, expected) in [
-            ("~* +@all", [true, true, true]),
-            ("~own +hotkeys|get", [true, false, false]),
-            ("~* +client|list", [false, false, true]),
+            ("~* +@all", [true, true, true, false]),
+            ("~own +hotkeys|get", [true, false, false, true]),
+            ("~* +client|list", [false, false, true, false]),
         ] {
             let rights = ringfort_wire::acl::User::from_line(rules).unwrap().restrictions("u");
             let seen = page_json(report.clone(), Viewer::with_rights(rights), 0).unwrap();
             assert_eq!(
-                [r#""per_s":8"#, "foreign", "batch"].map(|part| seen.contains(part)),
+                [r#""per_s":8"#, "foreign", "batch", r#""keys":true"#].map(|part| seen.contains(part)),
                 expected,
                 "{seen}"
             );

@@ -149,6 +149,8 @@ fn head(report: &Value, style: Style) -> String {
     let denied: Vec<_> = denied.map(|(_, command)| *command).collect();
     if !denied.is_empty() {
         lines.push(format!("some lists need the right to {}", denied.join(", ")));
+    } else if report["denied"]["keys"] == true {
+        lines.push("keys that this user may not read are withheld".to_owned());
     } else if rows(&report["hot"]).is_empty() {
         lines.push("no key stands out".to_owned());
     }

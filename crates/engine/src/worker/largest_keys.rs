@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 use ringfort_ring::slot::hash_tag;
-use ringfort_ring::{ImpliedTags, Slot};
+use ringfort_ring::{ImpliedTags, PartitionId, Slot};
 use ringfort_session::clients::printable;
 use ringfort_store::{LargestKeys, SizedKey, SizedSlot};
 use serde_json::{Value, json};
@@ -20,6 +20,8 @@ struct State {
     request: u64,
     /// When a search was last seen to be running, in seconds since the node started.
     running_s: u64,
+    /// The partitions that the node led at the last request.
+    led: Vec<PartitionId>,
     /// For each worker, the last request that it has answered, and its result.
     results: Vec<(u64, LargestKeys)>,
 }
@@ -29,6 +31,7 @@ impl Searches {
         Self(Mutex::new(State {
             request: 0,
             running_s: 0,
+            led: Vec::new(),
             results: vec![Default::default(); workers.into()],
         }))
     }
@@ -45,11 +48,14 @@ impl Searches {
         }
     }
 
-    /// Returns the results so far, and requests a search unless one runs or has just ended.
-    pub(crate) fn ask(&self, uptime_s: u64, tags: &ImpliedTags) -> Value {
+    /// Returns the results so far, and requests a search unless one runs or has just ended. `led` has the partitions
+    /// that the node leads now: a search of others says nothing about them.
+    pub(crate) fn ask(&self, uptime_s: u64, led: Vec<PartitionId>, tags: &ImpliedTags) -> Value {
         let mut state = self.0.lock();
         let mut is_searching = state.results.iter().any(|(answered, _)| *answered != state.request);
-        if !is_searching && (state.request == 0 || state.running_s + PAUSE_S <= uptime_s) {
+        let is_outdated = state.request == 0 || state.led != led || state.running_s + PAUSE_S <= uptime_s;
+        if !is_searching && is_outdated {
+            state.led = led;
             (state.request, is_searching) = (state.request + 1, true);
         }
         if is_searching {
@@ -87,12 +93,23 @@ mod tests {
     fn a_search_ends_with_its_last_worker_and_the_next_waits() {
         let searches = Searches::new(2);
         let ask = |uptime_s| {
-            (searches.ask(uptime_s, &ImpliedTags::default())["is_searching"] == true, searches.request())
+            (
+                searches.ask(uptime_s, Vec::new(), &ImpliedTags::default())["is_searching"] == true,
+                searches.request(),
+            )
         };
         assert_eq!(ask(0), (true, 1));
         searches.publish(0, 1, LargestKeys::default());
         assert_eq!(ask(20), (true, 1));
         searches.publish(1, 1, LargestKeys::default());
         assert_eq!([ask(49), ask(50)], [(false, 1), (true, 2)]);
+    }
+
+    #[test]
+    fn a_new_leader_searches_at_once() {
+        let searches = Searches::new(1);
+        searches.ask(0, Vec::new(), &ImpliedTags::default());
+        searches.publish(0, 1, LargestKeys::default());
+        assert_eq!(searches.ask(1, vec![PartitionId(3)], &ImpliedTags::default())["is_searching"], true);
     }
 }

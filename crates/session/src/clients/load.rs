@@ -24,6 +24,8 @@ const SAMPLES_MAX: usize = 2048;
 const SAMPLES_MIN: usize = 3;
 /// Number of keys and of clients in an interval that can begin or continue a burst.
 const BURSTS_PER_INTERVAL: usize = 32;
+/// Most characters of a client's name that a sample keeps.
+const NAME_CHARS_MAX: usize = 64;
 
 /// A connection as it was when one of its commands was sampled.
 #[derive(Debug, Default, Clone, Serialize)]
@@ -31,13 +33,16 @@ pub(crate) struct Sender {
     pub(super) id: u64,
     pub(super) addr: String,
     pub(super) user: String,
-    /// The first 64 characters of the client's name.
+    /// The client's name. One that is cut at [`NAME_CHARS_MAX`] ends with `...`.
     pub(super) name: String,
 }
 
 impl Sender {
     pub(crate) fn of(record: &Record) -> Self {
-        let name = record.names.lock().name.chars().take(64).collect();
+        let mut name: String = record.names.lock().name.chars().take(NAME_CHARS_MAX + 1).collect();
+        if let Some((end, _)) = name.char_indices().nth(NAME_CHARS_MAX) {
+            name.replace_range(end.., "...");
+        }
         Self { id: record.id, addr: record.address.peer.clone(), user: record.admission.user_name(), name }
     }
 

@@ -26,6 +26,8 @@ struct Denied {
     largest: bool,
     errors: bool,
     events: bool,
+    /// Whether the viewer may not read every key, so that the lists may lack some.
+    keys: bool,
 }
 
 /// Returns the part of `report` that `viewer` may see.
@@ -43,6 +45,7 @@ pub(super) fn restrict(report: String, mut viewer: Viewer) -> serde_json::Result
         largest: !viewer.may_run(Command::Ringfort, "bigkeys"),
         errors: !viewer.may_run(Command::Info, "errorstats"),
         events: !viewer.may_run(Command::Ringfort, "events"),
+        keys: !viewer.may_read_all(),
     };
     let mut report: Value = serde_json::from_str(&report)?;
     for node in array(&mut report, "/nodes").into_iter().flatten() {
@@ -60,6 +63,7 @@ pub(super) fn restrict(report: String, mut viewer: Viewer) -> serde_json::Result
         restrict_port(port, &denied, &mut viewer);
     }
     restrict_port(&mut report["proxy"], &denied, &mut viewer);
+    array(&mut report, "/cluster/cut_event_kinds").filter(|_| denied.events).into_iter().for_each(Vec::clear);
     match array(&mut report, "/cluster/events") {
         Some(events) if denied.events => events.clear(),
         Some(events) if !viewer.may_run(Command::Acl, "log") => {

@@ -103,9 +103,13 @@ pub(super) fn rank(report: &str, now_ms: u64) -> serde_json::Result<Value> {
     }))
 }
 
-/// After a change of leader, two nodes may have found one large key.
+/// After a change of leader, two nodes may have found one large key. Names that are cut all stay, because those of two
+/// keys may look the same.
 pub(crate) fn drop_repeated_keys(keys: &mut Vec<Value>) {
-    drop_repeated(keys, |key| json!([key["database"], key["key"], key["omitted_name_bytes"]]));
+    let mut seen = BTreeSet::new();
+    keys.retain(|key| {
+        key["omitted_name_bytes"].is_u64() || seen.insert(json!([key["database"], key["key"]]).to_string())
+    });
 }
 
 fn drop_repeated(rows: &mut Vec<Value>, identity: impl Fn(&Value) -> Value) {

@@ -90,6 +90,11 @@ impl Viewer {
         rights.judge(spec, words.len(), &|i| words[i], &mut 0).is_ok()
     }
 
+    /// Whether the viewer may read every key.
+    pub(crate) fn may_read_all(&mut self) -> bool {
+        self.rights.as_ref().is_none_or(|rights| may_read_prefix(rights, b"", &mut self.work_left))
+    }
+
     /// Whether the viewer may read the key that a report shows as `shown`: escaped, and cut if it is long.
     pub(crate) fn may_read(&mut self, shown: &str) -> bool {
         let Some(rights) = &self.rights else { return true };

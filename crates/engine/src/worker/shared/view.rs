@@ -213,7 +213,14 @@ impl Host for View {
 
     fn largest_keys(&self) -> Option<String> {
         let tags = self.shared.map().map(|map| map.implied_tags().clone()).unwrap_or_default();
-        Some(self.shared.largest_keys.ask(self.shared.uptime_s.load(Ordering::Relaxed), &tags).to_string())
+        let led = self.shared.statuses().into_iter().filter(|replica| replica.is_leader);
+        let led = led.filter_map(|replica| replica.id.partition()).collect();
+        Some(
+            self.shared
+                .largest_keys
+                .ask(self.shared.uptime_s.load(Ordering::Relaxed), led, &tags)
+                .to_string(),
+        )
     }
 
     fn log_levels(&self) -> Option<String> {
