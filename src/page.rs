@@ -9,12 +9,14 @@ mod report;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use ringfort_cluster::config::Config;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_net::http::{Request, Response};
 use ringfort_net::page::{Page, Process};
 use ringfort_ring::NodeId;
+use ringfort_session::clients::printable;
 use ringfort_session::viewers::{Refusal, Viewer, page_json};
 use ringfort_wire::ClusterMap;
 use serde::Serialize;
@@ -24,9 +26,12 @@ use tokio::time::Instant;
 /// The environment variable in which `ringfort up` tells its children the folder of their logs. It is empty if there is none.
 pub(crate) const LOG_DIR_VARIABLE: &str = "RINGFORT_UP_LOG_DIR";
 
+/// Most events of one kind that a node sends for the timeline. Several nodes report one loss, so they make fewer rows.
+pub(crate) const EVENTS_PER_KIND: usize = 16;
+
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
-/// Serves the page only with credentials. A browser asks for none at `/` while `default` may see a part of the page.
+/// Serves the page after the browser has asked for a user. At `/` it does not ask while it has one, or `default` will do.
 const LOGIN_PATH: &str = "/login";
 
 /// The path, media type and content of each file.
@@ -45,6 +50,8 @@ const FILES: [(&str, &str, &str); 10] = [
 
 const STARTING: &str = "this process is starting, and has no current cluster map yet";
 const UNAUTHENTICATED: &str = "give the name and the password of a user who may run RINGFORT NODE";
+const WRONG_LOGIN: &str = "the name or the password is wrong, or the user is off: open /login to try again";
+const NOT_PERMITTED: &str = "this user may not run RINGFORT NODE: open /login to sign in as another";
 const PROTECTED: &str = "without a password, the page is served only on loopback: set password_file, and run `ringfort users --reset-default`";
 const UNENCRYPTED: &str = "this cluster requires TLS, which this port lacks, so the page is served only to its own machine: open it through a tunnel, such as `ssh -L`";
 const UNKNOWN_HOST: &str = "without a password, the page is served only at an IP address, `localhost` or a name from the config file";
@@ -56,6 +63,8 @@ struct State {
     hosts: Vec<String>,
     /// The last report, and when it is stale.
     report: Mutex<Option<(String, Instant)>>,
+    /// Whether the last request for the document has made a browser ask for a user.
+    has_asked: AtomicBool,
 }
 
 /// What the page must know of its process to suggest commands that work there.
@@ -90,7 +99,7 @@ pub(crate) fn new(config: &Config, file: &Path, node: Option<&NodeId>, is_under_
     let hosts =
         config.nodes.iter().map(|node| &node.hosts).chain(config.proxy.as_ref().map(|proxy| &proxy.hosts));
     let hosts = hosts.flat_map(|hosts| hosts.written_hosts()).map(str::to_ascii_lowercase).collect();
-    let state = Arc::new(State { server, hosts, report: Mutex::default() });
+    let state = Arc::new(State { server, hosts, report: Mutex::default(), has_asked: false.into() });
     Arc::new(move |request, process| Box::pin(Arc::clone(&state).answer(request, process)))
 }
 
@@ -112,13 +121,21 @@ impl State {
         if file.is_none() && request.path != "/page.json" {
             return None;
         }
-        Some(match (self.admit(&request, &*process), file) {
+        let mut verdict = self.admit(&request, &*process);
+        if wanted == "/" {
+            verdict = self.ask_for_user(&request, verdict);
+        }
+        Some(match (verdict, file) {
             // The files hold nothing of the cluster, and can show that the process is starting.
             (Ok(_) | Err(Response { status: 503, .. }), Some((_, content_type, body))) => {
                 Response { status: 200, content_type, body: (*body).to_owned() }
             }
             (Ok((map, viewer)), None) => {
-                let for_viewer = |report| Ok(page_json(report, viewer, SystemClock.now().wall_ms)?);
+                let user = serde_json::json!(request.credentials.as_ref().map(|(user, _)| printable(user)));
+                let for_viewer = |report| {
+                    let json = page_json(report, viewer, SystemClock.now().wall_ms)?;
+                    Ok(format!(r#"{{"user":{user},{}"#, &json[1..]))
+                };
                 match self.report(&map, &*process).await.and_then(for_viewer) {
                     Ok(body) => Response { status: 200, content_type: "application/json", body },
                     Err(error) => Response::text(503, &format!("{error:#}")),
@@ -154,8 +171,24 @@ impl State {
             Ok(_) => Err(Response::text(403, UNKNOWN_HOST)),
             Err(Refusal::Protected) => Err(Response::text(403, PROTECTED)),
             Err(Refusal::Suspended) => Err(Response::text(503, STARTING)),
-            Err(Refusal::Login | Refusal::Command) => Err(Response::text(401, UNAUTHENTICATED)),
+            Err(_) if credentials.is_none() => Err(Response::text(401, UNAUTHENTICATED)),
+            Err(Refusal::Login) => Err(Response::text(401, WRONG_LOGIN)),
+            // After a 401 the browser would show its box again, and not the cause.
+            Err(Refusal::Command) => Err(Response::text(403, NOT_PERMITTED)),
         }
+    }
+
+    /// Refuses a login that the viewer has not just typed. A browser sends the user that it has by itself, and asks for
+    /// another only after a 401.
+    fn ask_for_user<T>(&self, request: &Request, mut verdict: Result<T, Response>) -> Result<T, Response> {
+        let asks = |verdict: &Result<T, Response>| matches!(verdict, Err(Response { status: 401, .. }));
+        // Where TLS is required, another machine must not be asked for a password.
+        let may_ask = !self.server.needs_tls || is_from_this_machine(request);
+        if request.path == LOGIN_PATH && may_ask && !asks(&verdict) && !self.has_asked.load(Relaxed) {
+            verdict = Err(Response::text(401, UNAUTHENTICATED));
+        }
+        self.has_asked.store(asks(&verdict), Relaxed);
+        verdict
     }
 
     /// Returns the last report if it is fresh, and otherwise gathers a new one while other viewers wait.
@@ -225,7 +258,8 @@ mod tests {
                 log_dir: None,
                 needs_tls,
             };
-            let state = State { server, hosts: Vec::new(), report: Mutex::default() };
+            let state =
+                State { server, hosts: Vec::new(), report: Mutex::default(), has_asked: false.into() };
             let head = b"GET /login HTTP/1.1\r\nHost: localhost\r\n\r\n";
             let mut request = Request::parse(head, peer.starts_with("127.")).unwrap().unwrap();
             request.address.peer = peer.into();

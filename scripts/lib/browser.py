@@ -1,13 +1,17 @@
 """Drives a headless Chromium through its DevTools pipe. The browser can reach nothing but 127.0.0.1."""
 
 import base64
+import contextlib
 import json
 import os
 import shutil
 import subprocess
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+
+from lib.processes import wait_until
 
 WAIT_SECONDS = 90
 FLAGS = [
@@ -18,7 +22,8 @@ FLAGS = [
 
 
 class Browser:
-    """One tab. `requests` has every address that it has asked for, and `errors` what its console has shown."""
+    """One tab. `requests` has every address that it has asked for, `errors` what its console has shown, and `password_boxes`
+    the boxes that it has opened since `catch_password_boxes`, and that have no answer."""
 
     def __init__(self, profile: Path) -> None:
         program = os.environ.get("CHROMIUM") or shutil.which("chromium")
@@ -31,8 +36,9 @@ class Browser:
         self.session: dict[str, str] = {}
         self.requests: list[str] = []
         self.errors: list[str] = []
-        tab = self.call("Target.createTarget", url="about:blank")
-        self.session = self.call("Target.attachToTarget", flatten=True, **tab)
+        self.password_boxes: list[str] = []
+        self.tab = self.call("Target.createTarget", url="about:blank")
+        self.session = self.call("Target.attachToTarget", flatten=True, **self.tab)
         for domain in "Runtime", "Log", "Network":
             self.call(f"{domain}.enable")
 
@@ -41,10 +47,15 @@ class Browser:
         self.call("Browser.close")
         self.process.wait(WAIT_SECONDS)
 
-    def call(self, method: str, **params: Any) -> Any:
-        assert self.process.stdin and self.process.stdout
+    def send(self, method: str, **params: Any) -> int:
+        assert self.process.stdin
         self.number += 1
         self.process.stdin.write(json.dumps({"id": self.number, "method": method, "params": params, **self.session}).encode() + b"\0")
+        return self.number
+
+    def call(self, method: str, **params: Any) -> Any:
+        assert self.process.stdout
+        number = self.send(method, **params)
         while True:
             while b"\0" not in self.input:
                 piece = self.process.stdout.read(1 << 20)
@@ -53,7 +64,7 @@ class Browser:
                 self.input += piece
             text, self.input = self.input.split(b"\0", 1)
             message = json.loads(text)
-            if message.get("id") != self.number:
+            if message.get("id") != number:
                 self.note(message.get("method", ""), message.get("params"))
             elif "error" in message:
                 raise SystemExit(f"{method}: {message['error']}")
@@ -63,6 +74,10 @@ class Browser:
     def note(self, event: str, params: Any) -> None:
         if event == "Network.requestWillBeSent":
             self.requests.append(params["request"]["url"])
+        elif event == "Fetch.requestPaused":
+            self.send("Fetch.continueRequest", requestId=params["requestId"])
+        elif event == "Fetch.authRequired":
+            self.password_boxes.append(params["requestId"])
         elif event == "Runtime.exceptionThrown":
             self.errors.append(json.dumps(params["exceptionDetails"]))
         # A refused request is an answer that the page must show, and no fault of the page.
@@ -71,6 +86,25 @@ class Browser:
 
     def open(self, address: str) -> None:
         self.call("Page.navigate", url=address)
+
+    def catch_password_boxes(self) -> None:
+        """From now on, a box that asks for a password stays open until `answer_password_box`."""
+        self.call("Fetch.enable", handleAuthRequests=True)
+
+    def answer_password_box(self, user: str | None, password: str = "") -> None:
+        """Waits for a box, and fills it in. Without a user, cancels it."""
+        # Any call reads the events. Those for the document itself have no answer while it is loading.
+        wait_until("the browser asks for a password", lambda: self.call("Browser.getVersion") and self.password_boxes)
+        answer = {"response": "ProvideCredentials", "username": user, "password": password} if user else {"response": "CancelAuth"}
+        self.call("Fetch.continueWithAuth", requestId=self.password_boxes.pop(), authChallengeResponse=answer)
+
+    @contextlib.contextmanager
+    def behind_another_tab(self) -> Iterator[None]:
+        other = self.call("Target.createTarget", url="about:blank")
+        wait_until("the tab is hidden", lambda: self.value("document.hidden"))
+        yield
+        self.call("Target.closeTarget", **other)
+        self.call("Target.activateTarget", **self.tab)
 
     def value(self, expression: str) -> Any:
         return self.call("Runtime.evaluate", expression=expression, returnByValue=True)["result"].get("value")

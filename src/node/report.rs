@@ -13,9 +13,6 @@ use ringfort_wire::frame::{self, put_bytes};
 use ringfort_wire::{ClusterMap, FrameKind, PeerSecret};
 use std::sync::Arc;
 
-/// As many events of one kind as the timeline shows.
-const PAGE_EVENTS_PER_KIND: usize = 5;
-
 impl Metrics {
     /// Answers a request to the metrics port, from the node's own endpoints or else from the page.
     pub(super) async fn respond(self: Arc<Self>, request: Request, page: Option<Page>) -> Option<Response> {
@@ -42,7 +39,7 @@ impl Metrics {
         frame::put(out, FrameKind::PageReport, |out| {
             put_bytes(out, view.ringfort(RingfortQuery::Node).unwrap_or_default().as_bytes());
             put_bytes(out, activity.as_bytes());
-            let events = journal().newest(PAGE_EVENTS_PER_KIND);
+            let events = journal().newest(crate::page::EVENTS_PER_KIND);
             put_bytes(out, &encode_events(&events));
         });
     }

@@ -1,5 +1,6 @@
 //! Gathers `/page.json`: the report of `ringfort status --json`, the ring, the moves, and the activity of each process.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -8,7 +9,7 @@ use ringfort_net::page::Process;
 use ringfort_net::{ask_cluster, control_hello, decode_events};
 use ringfort_resolver::next_finished;
 use ringfort_ring::{HashRing, NodeId, NodeSpec, TOKENS_PER_WEIGHT};
-use ringfort_session::{Event, Query};
+use ringfort_session::{Event, EventKind, Query};
 use ringfort_toolkit::events::{Merged, merge};
 use ringfort_toolkit::status::{self, Section, Status};
 use ringfort_wire::frame::{self, Reader};
@@ -16,7 +17,7 @@ use ringfort_wire::map::MapGroup;
 use ringfort_wire::{ClusterMap, FrameKind, settings};
 use serde::Serialize;
 
-use super::Server;
+use super::{EVENTS_PER_KIND, Server};
 
 /// Time after which a node that has not answered counts as down. It is that of `ringfort status`.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,6 +30,8 @@ struct Report<'a> {
     server: &'a Server,
     refresh_ms: u128,
     status: Status,
+    /// The number of partitions of which no majority of the replicas answers.
+    without_majority: usize,
     notes: Vec<Section>,
     /// Whether the cluster evicts keys, so that a full node is normal.
     evicts: bool,
@@ -36,6 +39,8 @@ struct Report<'a> {
     tokens: Vec<(u64, usize)>,
     moves: Vec<Move<'a>>,
     events: Vec<Merged>,
+    /// The kinds of which a node may have more events than it has sent.
+    cut_event_kinds: BTreeSet<EventKind>,
 }
 
 /// A partition whose replicas are changing.
@@ -56,6 +61,13 @@ struct Answer {
     node: String,
     activity: String,
     events: Vec<Event>,
+}
+
+impl Answer {
+    fn cut_event_kinds(&self) -> impl Iterator<Item = EventKind> {
+        let kinds = self.events.chunk_by(|a, b| a.kind == b.kind);
+        kinds.filter_map(|events| Some(events.get(EVENTS_PER_KIND - 1)?.kind))
+    }
 }
 
 /// Time between two reports. A report's cost grows with the replicas and the nodes, and so does this.
@@ -98,17 +110,21 @@ pub(super) async fn gather(
     let events = merge(
         answers.iter().flat_map(|(_, answer)| answer).flat_map(|answer| answer.events.clone()).collect(),
     );
+    let cut_event_kinds =
+        answers.iter().flat_map(|(_, answer)| answer).flat_map(Answer::cut_event_kinds).collect();
     let nodes = answers.into_iter().map(|(_, answer)| answer.map(|answer| answer.node));
     let (status, notes) = status::merge_json(&ringfort_session::map_json(map, |_| None), nodes)?;
     let cluster = serde_json::to_string(&Report {
         server,
         refresh_ms: interval(map).as_millis(),
+        without_majority: status.without_majority().len(),
         status,
         notes,
         evicts: map.setting(settings::MAXMEMORY_POLICY) != "noeviction",
         tokens: tokens(map),
         moves: map.groups.iter().enumerate().filter_map(move_of).collect(),
         events,
+        cut_event_kinds,
     })?;
     // The activities are most of the bytes, and are passed on without parsing.
     Ok(format!(

@@ -19,17 +19,26 @@ export function svg(tag, attributes, ...children) {
   return fill(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
 }
 
-/**
- * Sets the content of the element with an id. Unchanged content stays in place, so that a selection in it survives.
- * @param {string} id @param {...Child} children
- */
+/** Sets the content of the element with an id. @param {string} id @param {...Child} children */
 export function show(id, ...children) {
   const shown = document.getElementById(id);
-  const next = fill(shown.cloneNode(false), {}, children);
-  if (next.isEqualNode(shown)) return;
-  const focused = document.activeElement?.id;
-  shown.replaceChildren(...next.childNodes);
-  if (focused) document.getElementById(focused)?.focus({ preventScroll: true });
+  update(shown, fill(shown.cloneNode(false), {}, children));
+}
+
+/** Makes `shown` look like `next`. Elements stay in place, and so keep their scroll position, the focus and a selection. */
+function update(shown, next) {
+  if (shown.isEqualNode(next)) return;
+  if (shown.nodeName !== next.nodeName || !(shown instanceof Element)) return shown.replaceWith(next);
+  for (const name of shown.getAttributeNames()) if (!next.hasAttribute(name)) shown.removeAttribute(name);
+  for (const { name, value } of next.attributes) shown.setAttribute(name, value);
+  const [before, after] = [[...shown.childNodes], [...next.childNodes]];
+  after.forEach((child, at) => (at < before.length ? update(before[at], child) : shown.append(child)));
+  before.slice(after.length).forEach((child) => child.remove());
+}
+
+/** A link to the browser's box for a user and a password. @param {string} text */
+export function loginLink(text) {
+  return fill(document.createElement("a"), { href: "login" }, [text]);
 }
 
 /** A heading, and a line that explains it. @param {string} title @param {...Child} note */
@@ -69,9 +78,16 @@ export function duration(us) {
   return us < 1e6 ? `${grouped(us / 1e3)} ms` : `${grouped(us / 1e6)} s`;
 }
 
-/** The time of day in the viewer's zone. @param {number} seconds since 1970 */
+/** The time of day in UTC, as in the logs and the tools. @param {number} seconds since 1970 */
 export function clock(seconds) {
-  return new Date(seconds * 1000).toLocaleTimeString("en-GB");
+  return new Date(seconds * 1000).toLocaleTimeString("en-GB", { timeZone: "UTC" });
+}
+
+/** An age such as `40 s` or `5 min`, as `ringfort status` gives it. @param {number} ms */
+export function age(ms) {
+  const units = [[86_400_000, "days"], [3_600_000, "h"], [60_000, "min"]];
+  const [length, unit] = units.find(([length]) => ms >= 2 * length) ?? [1000, "s"];
+  return `${Math.floor(Math.max(ms, 0) / length)} ${unit}`;
 }
 
 /** Joins words as `a, b and c`, and counts those beyond the fourth. @param {string[]} words */
@@ -88,6 +104,6 @@ export function sum(numbers) {
 /** Turns a clause of `ringfort status` into a sentence. @param {string} clause */
 export function sentence(clause) {
   // A clause may begin with a node's id, whose case must stay.
-  const startsWithWord = /^(the|all|no|on|replicas|script|stuck|without) /.test(clause);
+  const startsWithWord = /^(the|all|no|on|replicas|script|stuck|without|zone) /.test(clause);
   return `${startsWithWord ? clause[0].toUpperCase() + clause.slice(1) : clause}.`;
 }

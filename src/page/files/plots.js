@@ -16,7 +16,7 @@ const SPANS = [120, 300, 900, 1800, 3600];
  * @param {import("./page.js").Port[]} ports @param {number[][][]} keyHistories
  * @param {number} now seconds since 1970 @returns {[Point[], number]}
  */
-function pointsOf(ports, keyHistories, now) {
+export function pointsOf(ports, keyHistories, now) {
   // The newest interval may have ended too recently for every process to have recorded it.
   const end = Math.floor((now - 1) / INTERVAL) * INTERVAL;
   const first = Math.min(end, ...[...ports.map((port) => port.history), ...keyHistories].map((history) => history[0]?.[0] ?? end));
@@ -72,9 +72,8 @@ function draw({ title, format, lines, aside }, end) {
   );
 }
 
-/** @param {import("./page.js").Cluster} cluster @param {import("./page.js").Port[]} ports @param {import("./page.js").Report["nodes"]} nodes */
-export function plots({ server, status }, ports, nodes) {
-  const [points, end] = pointsOf(ports, nodes.map((node) => node?.key_history ?? []), status.at_ms / 1000);
+/** @param {import("./page.js").Cluster} cluster @param {Point[]} points @param {number} end */
+export function plots({ server }, points, end) {
   const [of, last] = [(name) => points.map((point) => point[name]), points.at(-1)];
   // Below feature level 9, a node sees only what separate proxies ask of the nodes.
   const requests = server.node && points.some((point) => point.requests > 0);

@@ -1,5 +1,6 @@
 // The tables: moves, nodes, errors, and the lists of `ringfort top`.
 
+import { isCounted } from "./advice.js";
 import { bar, bytes, clock, counted, duration, grouped, heading, html, listed, sum } from "./dom.js";
 
 /** @typedef {import("./page.js").Cluster} Cluster */
@@ -18,7 +19,8 @@ const WAITS = {
 };
 
 /**
- * A column has a title, the classes of its cells, and a function that gives a cell's content. A phone hides the class `wide`.
+ * A column has a title, the classes of its cells, and a function that gives a cell's content. A phone hides the class `wide`,
+ * and a tablet `widest`.
  * @template Row @param {[string, string, (row: Row) => import("./dom.js").Child][]} columns @param {Row[]} rows
  */
 function table(columns, rows) {
@@ -63,14 +65,14 @@ export function nodes({ status, evicts }, reports) {
   const columns = [
     ["Node", "", (node) => node.id],
     ["State", "", state],
-    ["Client address", "wide muted", (node) => node.client],
+    ["Client address", "widest muted", (node) => node.client],
     ["Leads", "number", number("leaders")],
-    ["Holds", "number wide", number("replicas")],
+    ["Holds", "number widest", number("replicas")],
     ["Keys", "number wide", number("keys")],
     ["Commands/s", "number wide", number("ops_per_second")],
-    ["Lag", "number wide", number("lag")],
+    ["Lag", "number widest", number("lag")],
     ["Data and budget", "tight", memory],
-    ["Resident", "number wide", (node) => (resident(node) ? bytes(resident(node)) : "–")],
+    ["Resident", "number widest", (node) => (resident(node) ? bytes(resident(node)) : "–")],
   ];
   return [html("h2", "", "Nodes"), table(columns, status.nodes)];
 }
@@ -105,6 +107,23 @@ function from(name, address, ...rest) {
   return html("div", "note client", `from ${name} `, html("span", "tight", address), rest);
 }
 
+/** The name of a key. @param {string} key */
+function keyName(key) {
+  return key === "" ? html("span", "muted", "the empty key") : html("code", "", key);
+}
+
+/** The note of a list of keys, which may lack those that the viewer may not read. @param {Top} top */
+function keysNote({ denied }, rows, about, none) {
+  const withheld = denied?.keys ? " Keys that this user may not read are withheld." : "";
+  return rows.length > 0 ? about + withheld : withheld || none;
+}
+
+/** The note of an empty list of samples. Those of a process that does not answer are missing. @param {Top} top */
+function noneStandsOut({ silent }, noun) {
+  if (silent.length === 0) return `No ${noun} stands out.`;
+  return `Not known for the clients of ${listed(silent.map(({ name }) => name))}. Among the others, no ${noun} stands out.`;
+}
+
 const via = ({ port }) => [" via ", html("span", "tight", port)];
 const RATE = ["Commands/s", "number", ({ per_s }) => `≈ ${grouped(Number(per_s.toPrecision(2)))}`];
 const SINCE = ["Since", "number muted", (row) => [row.since_s ? clock(row.since_s) : "–", row.until_s && html("div", "note", `to ${clock(row.until_s)}`)]];
@@ -122,20 +141,23 @@ export function slow({ slow }) {
 }
 
 /** @param {Top} top */
-export function hot({ hot, earlier }) {
+export function hot(top) {
+  const { hot, earlier } = top;
   const more = ({ connections }) => connections > 1 && ` and ${connections - 1} more`;
   const sender = (row) => row.client && from(row.client.name, row.client.addr, more(row), ` as ${row.client.user}`, via(row));
-  const columns = [["Key", "", (row) => [html("code", "", row.key), sender(row)]], SINCE, RATE];
-  const note = hot.length > 0 ? "Sampled in the last 30 s." : "No key stands out.";
+  const columns = [["Key", "", (row) => [keyName(row.key), sender(row)]], SINCE, RATE];
+  const note = keysNote(top, hot, "Sampled in the last 30 s.", noneStandsOut(top, "key"));
   const before = earlier.length > 0 && [heading("Hot earlier", "In the last hour."), table(columns, earlier)];
   return [heading("Hot keys", note), table(columns, hot), before];
 }
 
 /** @param {Top} top */
-export function clients({ clients }) {
+export function clients(top) {
+  const { clients } = top;
   const who = ({ client }) => html("div", "client", `${client.name} `, html("span", "tight", client.addr));
   const columns = [["Client", "", (row) => [who(row), html("div", "note client", `as ${row.client.user}`, via(row))]], SINCE, RATE];
-  return [heading("Busiest clients", clients.length > 0 ? "Sampled in the last 30 s." : "No client stands out."), table(columns, clients)];
+  const note = clients.length > 0 ? "Sampled in the last 30 s." : noneStandsOut(top, "client");
+  return [heading("Busiest clients", note), table(columns, clients)];
 }
 
 /** @param {Top} top */
@@ -155,23 +177,16 @@ export function partitions({ partitions }, { status }) {
   return partitions.length > 0 && [heading("Busiest partitions", "Sampled in the last 30 s."), table(columns, partitions)];
 }
 
-/** The proxies that do not answer. Such nodes are among the problems. @param {Top} top */
-export function silent({ silent }) {
-  const last = ({ heard_s }) => (heard_s ? ` It last did at ${clock(heard_s)}.` : "");
-  const line = (proxy) => html("p", "warning", `Proxy ${proxy.name} does not answer.${last(proxy)} Its clients are missing below.`);
-  return silent.filter(({ kind }) => kind === "proxy").map(line);
-}
-
-/** @param {Top} top */
-export function largest({ largest, is_searching }) {
+/** @param {Top} top @param {Cluster} cluster */
+export function largest(top, { status }) {
   const name = ({ key, omitted_name_bytes }) => (omitted_name_bytes ? `${key}... (${omitted_name_bytes} more bytes)` : key);
   const columns = [
-    ["Key", "", (key) => [html("code", "", name(key)), key.database > 0 && html("span", "muted", ` in database ${key.database}`)]],
+    ["Key", "", (key) => [keyName(name(key)), key.database > 0 && html("span", "muted", ` in database ${key.database}`)]],
     ["Type", "muted", (key) => key.type],
     ["Size", "number", (key) => bytes(key.bytes)],
   ];
-  const none = is_searching ? "The nodes are searching." : "The last search found no key.";
-  return [heading("Largest keys", largest.length > 0 ? "As of each node's last search." : none), table(columns, largest)];
+  const none = isCounted(status) && status.keys === 0 ? "There are no keys." : "Not known yet.";
+  return [heading("Largest keys", keysNote(top, top.largest, "As of each node's last search.", none)), table(columns, top.largest)];
 }
 
 /** What `ringfort status` says beside the problems. @param {Cluster} cluster */

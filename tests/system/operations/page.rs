@@ -86,7 +86,7 @@ fn every_process_shows_the_cluster_to_those_who_may_see_it() {
     for (path, headers, status) in [
         // The users `viewer` and `app`.
         ("/page.json", "Authorization: Basic dmlld2VyOnNlY3JldA==", 200),
-        ("/page.json", "Authorization: Basic YXBwOnNlY3JldA==", 401),
+        ("/page.json", "Authorization: Basic YXBwOnNlY3JldA==", 403),
         ("/", "Host: localhost", 401),
         ("/page.json", "Host: localhost", 401),
         ("/page.json", "Authorization: Basic ZGVmYXVsdDp3cm9uZw==", 401),
@@ -145,7 +145,7 @@ fn a_viewer_without_a_login_is_default_and_failed_logins_are_logged() {
         admin.call("CONFIG RESETSTAT");
         for path in ["/", "/login", "/page.json"] {
             let statuses = ["Host: localhost", LOGIN, WRONG_VIEWER, VIEWER].map(|it| status(page, path, it));
-            assert_eq!(statuses, ["401", "401", "401", "200"], "{path}");
+            assert_eq!(statuses, ["401", "403", "401", "200"], "{path}");
         }
         let log = admin.call("ACL LOG");
         for part in ["*2\r\n", "\nauth\r", "\nviewer\r", "\nringfort|node\r", &format!(" laddr={page} ")] {
