@@ -108,7 +108,7 @@ impl Control {
                 FrameKind::ClusterQuery => {
                     self.proxies.answer(&mut stream, &body, |query| self.metrics.answer_query(query)).await?;
                 }
-                FrameKind::MapGet => self.answer_map_get(&body, &mut sent_map, &mut out).await?,
+                FrameKind::MapGet => self.answer_map_get(&body, &hello.node, &mut sent_map, &mut out).await?,
                 FrameKind::Invitation => {
                     self.invitation.send_replace(Some(serde_json::from_slice(&body)?));
                     frame::put(&mut out, FrameKind::Invitation, |_| ());

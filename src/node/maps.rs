@@ -8,9 +8,12 @@ use ringfort_wire::{ClusterMap, FrameKind, WireError};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
 
 /// How long another node may hold a long poll for a newer map. Also the pause after a failed one.
 const MAP_WAIT: Duration = Duration::from_secs(1);
+/// How long the steps of other nodes' moves are collected for one answer. Each new map is work for its whole size.
+const OTHERS_STEPS_WAIT: Duration = Duration::from_millis(400);
 /// Number of map requests that a member of the meta group sends to one node before it tries another.
 const MEMBER_QUERIES: u32 = 4;
 /// Failed polls for the map after which the next member is asked at once. So many may be down while clients wait for this
@@ -28,12 +31,22 @@ impl Control {
     pub(super) async fn answer_map_get(
         &self,
         question: &[u8],
+        asker: &str,
         sent: &mut Option<Arc<ClusterMap>>,
         out: &mut Vec<u8>,
     ) -> Result<(), WireError> {
         let mut r = frame::Reader::new(question, "question for the map");
         let (epoch, wait) = (r.u64()?, Duration::from_millis(r.u32()?.min(MAP_WAIT_MS_MAX).into()));
-        let _ = tokio::time::timeout(wait, self.shared.newer_than(epoch)).await;
+        let deadline = Instant::now() + wait;
+        let _ = timeout_at(deadline, self.shared.newer_than(epoch)).await;
+        if let Some(base) = sent.as_ref().filter(|base| base.epoch == epoch) {
+            let concerning = async {
+                while let Some(map) = self.shared.map().filter(|map| !map.concerns(base, asker)) {
+                    self.shared.newer_than(map.epoch).await;
+                }
+            };
+            let _ = timeout_at(deadline.min(Instant::now() + OTHERS_STEPS_WAIT), concerning).await;
+        }
         let Some(map) = self.shared.map().filter(|map| map.epoch > epoch) else {
             frame::put(out, FrameKind::Map, |_| ());
             return Ok(());

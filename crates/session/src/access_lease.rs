@@ -67,8 +67,10 @@ pub struct AccessLease {
     until_us: u64,
     /// Until when a majority of the meta group vouches.
     meta_until_us: u64,
-    /// The quorums of the map of this epoch.
-    quorums: (u64, Quorums),
+    /// The epoch of the last map, and the quorums of its meta group.
+    meta_quorums: (u64, Quorums),
+    /// All quorums of that map, once they were needed.
+    quorums: Option<Quorums>,
 }
 
 impl AccessLease {
@@ -81,7 +83,8 @@ impl AccessLease {
             vouched: BTreeMap::new(),
             until_us: 0,
             meta_until_us: 0,
-            quorums: Default::default(),
+            meta_quorums: Default::default(),
+            quorums: None,
         }
     }
 
@@ -120,7 +123,8 @@ impl AccessLease {
     /// dead node answers no change, and waits for a lease's length after its start. But it may have answered one during a gap
     /// in this lease, so its death never begins one.
     pub fn handle_absence(&mut self, node: &NodeId, sent_us: u64, now_us: u64) {
-        let has_only_copy = self.own_node.as_ref().is_some_and(|own| self.quorums.1.has_only_copy(own));
+        let own = self.own_node.as_ref().zip(self.quorums.as_ref());
+        let has_only_copy = own.is_some_and(|(own, quorums)| quorums.has_only_copy(own));
         if has_only_copy && now_us < self.until_us {
             self.vouched.insert(node.clone(), end_us(sent_us, LEASE_US));
         }
@@ -129,19 +133,21 @@ impl AccessLease {
     /// Extends the lease as far as the nodes of `map` have vouched, and returns its end. `now_us` must have been read before
     /// `map`.
     pub fn renew(&mut self, map: &ClusterMap, now_us: u64) -> u64 {
-        if self.quorums.0 != map.epoch {
-            self.quorums = (map.epoch, Quorums::of(map));
+        if self.meta_quorums.0 != map.epoch {
+            (self.meta_quorums, self.quorums) = ((map.epoch, Quorums::of_groups(map, &[])), None);
             self.vouched.retain(|node, _| map.node(node).is_some());
         }
         let vouched_us = |node: &NodeId| match self.own_node.as_ref() == Some(node) {
             true => end_us(now_us, LEASE_US),
             false => self.vouched.get(node).copied().unwrap_or(0),
         };
-        self.meta_until_us = self.quorums.1.latest_of_meta(vouched_us);
-        // There may be a thousand partitions.
-        let latest =
-            if self.is_meta_late(now_us) { self.quorums.1.latest(vouched_us) } else { self.meta_until_us };
-        self.until_us = self.until_us.max(latest);
+        self.meta_until_us = self.meta_quorums.1.latest(vouched_us);
+        self.until_us = self.until_us.max(self.meta_until_us);
+        // A thousand partitions take time, and each step of a move makes a map.
+        if self.is_meta_late(now_us) || map.replicas == 1 {
+            let quorums = self.quorums.get_or_insert_with(|| Quorums::of(map));
+            self.until_us = self.until_us.max(quorums.latest(vouched_us));
+        }
         self.until_us
     }
 }

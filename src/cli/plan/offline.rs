@@ -30,8 +30,7 @@ pub(super) fn plan(old: &Path, new: &Path) -> anyhow::Result<Planned> {
     let room = SplitRoom { factor_max: FACTOR_MAX, disk_bytes: u64::MAX };
     let rooms = map.nodes.iter().map(|node| (node.id.clone(), room)).collect();
     let (changes, _) = compare(&config.settings, &of_map(&map), map.feature_level);
-    let mut settings = SettingsPlan::default();
-    settings.changes = changes;
+    let settings = SettingsPlan { changes, ..SettingsPlan::default() };
     let is_guessed = before.nodes.iter().chain(&config.nodes).any(|node| node.memory == 0);
     let (wanted, observed) = (Wanted::of_config(&config, &map), ObservedCluster::empty(&map));
     let name = new.display().to_string();

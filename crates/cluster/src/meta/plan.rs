@@ -90,7 +90,7 @@ impl Wanted {
             name: config.cluster.name.clone(),
             partitions: config.fixed_partitions().unwrap_or(map.partitions),
             are_partitions_auto: (config.cluster.partitions)
-                .map_or(map.sizing().are_partitions_auto, |partitions| partitions.fixed().is_none()),
+                .map_or_else(|| map.sizing().are_partitions_auto, |partitions| partitions.fixed().is_none()),
             replicas: config.cluster.replicas,
             fsync: config.cluster.durability == Durability::Fsync,
             moving: config.cluster.moving,

@@ -21,23 +21,26 @@ pub(super) struct Quorums {
 
 impl Quorums {
     pub(super) fn of(map: &ClusterMap) -> Self {
+        Self::of_groups(map, &map.groups)
+    }
+
+    /// Only the quorums of the meta group and of `groups`.
+    pub(super) fn of_groups(map: &ClusterMap, groups: &[MapGroup]) -> Self {
         let nodes: Vec<_> = map.nodes.iter().map(|node| node.id.clone()).collect();
         let indices = map.nodes.iter().map(|node| &node.id).zip(0..).collect();
         // Under node leases no partition serves without the meta group anyway.
-        let partitions = map.groups.iter().filter(|_| !map.empties_lost_partitions());
+        let partitions = groups.iter().filter(|_| !map.empties_lost_partitions());
         let partitions = partitions.flat_map(|group| voters(group, &indices)).collect();
         Self { meta: voters(&map.meta, &indices).into(), partitions, nodes }
-    }
-
-    /// The latest time that a majority of the meta group reaches.
-    pub(super) fn latest_of_meta(&self, time_of: impl Fn(&NodeId) -> u64) -> u64 {
-        latest_of_any(&self.meta, |node| time_of(&self.nodes[node]))
     }
 
     /// The latest time that all nodes of some quorum reach.
     pub(super) fn latest(&self, time_of: impl Fn(&NodeId) -> u64) -> u64 {
         let times: Vec<_> = self.nodes.iter().map(time_of).collect();
-        let of_any = |groups| latest_of_any(groups, |node| times[node]);
+        let of_majority = |voters: &Voters| {
+            reached_by(voters.len() / 2 + 1, voters.iter().map(|node| times[*node]).collect())
+        };
+        let of_any = |groups: &BTreeSet<Voters>| groups.iter().map(of_majority).max().unwrap_or(0);
         of_any(&self.meta).max(of_any(&self.partitions).min(reached_by(2, times.clone())))
     }
 
@@ -57,13 +60,6 @@ fn voters(group: &MapGroup, indices: &BTreeMap<&NodeId, usize>) -> [Voters; 2] {
     let index = |seat: &MapSeat| indices.get(&seat.node).copied();
     let before = group.peers().filter(|seat| !group.joining.contains(&seat.replica));
     [before.filter_map(index).collect(), group.seats.iter().filter_map(index).collect()]
-}
-
-/// The latest time that a majority of one of the `groups` reaches.
-fn latest_of_any(groups: &BTreeSet<Voters>, time_of: impl Fn(usize) -> u64) -> u64 {
-    let of_majority =
-        |voters: &Voters| reached_by(voters.len() / 2 + 1, voters.iter().copied().map(&time_of).collect());
-    groups.iter().map(of_majority).max().unwrap_or(0)
 }
 
 /// The latest time that `count` of the `times` reach; 0 if there are fewer.

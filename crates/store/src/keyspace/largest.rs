@@ -170,7 +170,7 @@ mod tests {
         let mut largest = LargestKeys::default();
         assert!(store.find_largest(&mut SizeCursor::default(), &mut 1_000_000, &mut largest));
         let [slot] = largest.slots() else { panic!("{largest:?}") };
-        assert_eq!((slot.slot, slot.keys), (ringfort_ring::slot_of(b"tenant").0, 51));
+        assert_eq!((slot.slot, slot.keys), (ringfort_testing::slot_of(b"tenant").0, 51));
         assert!(slot.sample.starts_with(b"{tenant}:") && slot.bytes == store.logical_bytes());
     }
 

@@ -1,4 +1,4 @@
-//! Sends a map as its differences from an earlier one. A step of a move changes one group, and every process must learn of it.
+//! Sends a map as its differences from an earlier one. A step of a move changes one group.
 //!
 //! An update is the byte [`MARK`], which starts no map, then the JSON of [`Parts`] on one line, and then the rest of the map
 //! if that has changed too.
@@ -42,6 +42,18 @@ impl ClusterMap {
             serde_json::to_writer(&mut out, &*rest.after(base.epoch)).expect("and so has its rest");
         }
         out
+    }
+
+    /// Whether `node`, which has `base`, should learn of this map at once. A step of a move concerns only the nodes of its group,
+    /// and no proxy, which hears of new leaders from the nodes.
+    pub fn concerns(&self, base: &Self, node: &str) -> bool {
+        let has_seat = |group: &MapGroup| group.peers().any(|seat| seat.node.0 == node);
+        let mut groups = self.groups.iter().zip(&base.groups);
+        self.change.is_none()
+            || (self.nodes.len(), self.groups.len()) != (base.nodes.len(), base.groups.len())
+            || self.nodes.iter().zip(&base.nodes).any(|(new, old)| new.id.0 == node && new != old)
+            || groups.any(|(new, old)| (has_seat(new) || has_seat(old)) && new != old)
+            || self.rest() != base.rest()
     }
 
     /// Applies an update to this map; `None` if `bytes` are a whole map.

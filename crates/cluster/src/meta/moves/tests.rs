@@ -484,6 +484,8 @@ fn an_update_has_only_what_a_step_has_changed() {
     while known != map {
         let update = map.to_update(&known);
         let other = ClusterMap { epoch: 0, ..known.clone() };
+        let is_for = |node: &str| map.concerns(&known, node);
+        assert!(is_for("n4") && is_for("") == (sizes.is_empty() || map.change.is_none()));
         assert!(sizes.is_empty() || ClusterMap::from_json_after(&update, Some(&other)).is_err());
         known = ClusterMap::from_json_after(&update, Some(&known)).unwrap();
         assert_eq!(known, map);
