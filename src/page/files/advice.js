@@ -125,7 +125,7 @@ export function problemsOf(cluster, top) {
   }
   if (status.open_addresses) {
     const details = [`Anybody who reaches ${listed(status.open_addresses)} can read and delete all data.`];
-    problems.push({ tone: "warning", title: "There is no password", details, steps: [["Set one:", redis("config set requirepass PASSWORD")]] });
+    problems.push({ tone: "warning", title: "There is no password", details, steps: [["Set one:", redis("acl setuser default '>PASSWORD'")]] });
   }
   for (const { id } of status.nodes.filter((node) => node.drained && node.state === "up")) {
     const steps = [["When its maintenance is over:", ringfort(`undrain ${id}`)]];
