@@ -144,7 +144,7 @@ impl AccessLease {
         self.meta_until_us = self.meta_quorums.1.latest(vouched_us);
         self.until_us = self.until_us.max(self.meta_until_us);
         // A thousand partitions take time, and each step of a move makes a map.
-        if self.is_meta_late(now_us) || map.replicas == 1 {
+        if self.is_meta_late(now_us) || map.groups.iter().any(|group| group.seats.len() == 1) {
             let quorums = self.quorums.get_or_insert_with(|| Quorums::of(map));
             self.until_us = self.until_us.max(quorums.latest(vouched_us));
         }

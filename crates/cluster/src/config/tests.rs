@@ -204,7 +204,7 @@ fn one_clear_line_for_each_mistake() {
         (
             "replicas = 3",
             "maxmemory = \"1pb\"",
-            "x.toml:3: 'maxmemory' in [cluster] is '1pb': write bytes with kb, mb or gb, for example \"1gb\"; 0 = no limit",
+            "x.toml:3: 'maxmemory' in [cluster] is '1pb': write bytes with kb, mb or gb, for example \"1gb\"; 0 = no limit; or write \"auto\"",
         ),
         (
             "replicas = 3",

@@ -319,9 +319,9 @@ fn watched(nobody: SocketAddr) -> Json {
     parse(line.as_bytes())
 }
 
-/// Returns the output of `ringfort plan --json` for three changes: replacing a node, shrinking to one node, and growing
-/// from one.
-fn plans(map: &ClusterMap, addresses: &[SocketAddr]) -> [Json; 3] {
+/// Returns the output of `ringfort plan --json` for these changes: replacing a node, shrinking to one node, growing
+/// from one, and giving the nodes two zones, or three of which one is small.
+fn plans(map: &ClusterMap, addresses: &[SocketAddr]) -> [Json; 5] {
     let plan = |map: &ClusterMap, wanted: &Wanted| {
         let live = map.nodes.iter().map(|node| node.id.clone()).collect();
         let group = ObservedGroup { leader: Some(map.nodes[0].id.clone()), live, keys: 1, bytes: 1 };
@@ -341,7 +341,19 @@ fn plans(map: &ClusterMap, addresses: &[SocketAddr]) -> [Json; 3] {
     other.nodes.insert(NodeId("n8".to_owned()), node);
     let single = config(&addresses[..1], 1);
     let single_map = first_map(&single, 1, &stores(&single)).expect("a placement");
+    let mut sized = map.clone();
+    sized.nodes.iter_mut().for_each(|node| node.memory = 1 << 30);
+    let zoned = |zones: [&str; 4]| {
+        let mut wanted = Wanted::of_map(&sized);
+        wanted.nodes.extend(other.nodes.last_key_value().map(|(id, node)| (id.clone(), node.clone())));
+        for (node, zone) in wanted.nodes.values_mut().zip(zones) {
+            (node.zone, node.memory) = (zone.to_owned(), if zone == "small" { 1 << 20 } else { 1 << 30 });
+        }
+        plan(&sized, &wanted)
+    };
     [
+        zoned(["a", "a", "b", "b"]),
+        zoned(["a", "a", "b", "small"]),
         plan(map, &other),
         plan(map, &Wanted::of_config(&single, &single_map)),
         plan(&single_map, &Wanted::of_map(map)),
