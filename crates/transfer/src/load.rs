@@ -50,6 +50,7 @@ use ringfort_toolkit::status::following::{databases_named, set_of};
 use ringfort_toolkit::terminal::confirm::Consent;
 use ringfort_toolkit::terminal::output::{bytes, counted};
 use ringfort_toolkit::terminal::progress::{Progress, Total, duration};
+use ringfort_wire::ClusterMap;
 use ringfort_wire::following::FIRST_RESTORE_ID;
 use serde_json::json;
 
@@ -376,6 +377,7 @@ impl<'a> Loader<'a> {
         let existing = of_cluster.map_or_else(|| self.check_keys(&survey.databases()), Ok)?;
         let deleted = if self.options.replace { &existing.counts[..] } else { &[] };
         // Ask only now, since the cluster may have changed while a long file was read.
+        let map = self.target.map(|map: &ClusterMap| map.epoch)?;
         let status = fetch_status(self.target)?;
         self.leaders.learn(PartitionCount::try_from(status.partitions.len() as u16)?);
         if self.leaders.partitions() != partitions {
@@ -384,7 +386,7 @@ impl<'a> Loader<'a> {
         }
         let setup = self.check_setup(&survey.setup, &status)?;
         let settings = self.call(&[b"CONFIG", b"GET", b"maxmemory*", b"*-max-*"], None)?;
-        let room = size::Room::new(&settings, &status, deleted, &values_of(&setup.settings))?;
+        let room = size::Room::new(&settings, (&map, &status), deleted, &values_of(&setup.settings))?;
         let exact = || Sizes::exact(partitions, self.implied_tags(), room.thresholds);
         if !room.is_ample(&survey.sizes) && self.options.is_missing_only {
             survey.sizes = self.measure_missing(files, exact())?;

@@ -10,11 +10,14 @@ use ringfort_cluster::config::settings::SettingValues;
 use ringfort_rdb::Value;
 use ringfort_resp::reply::Value as Reply;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_ring::room::Rooms;
 use ringfort_ring::{ImpliedTags, NodeId, PartitionCount, PartitionId, SLOTS, unsharded_slot};
 use ringfort_store::{ApplyContext, MemoryLimit, Store, Thresholds};
 use ringfort_toolkit::status::Status;
 use ringfort_toolkit::terminal::output::bytes;
 use ringfort_toolkit::terminal::progress::Progress;
+use ringfort_wire::ClusterMap;
+use ringfort_wire::settings::{AUTO, MAXMEMORY};
 
 use super::commands::{self, Sink};
 use super::{Content, KeyRecord, quoted};
@@ -55,6 +58,8 @@ pub(super) struct Room {
     pub(super) thresholds: Thresholds,
     /// Each partition's nodes, and the bytes that it keeps.
     partitions: Vec<(Vec<NodeId>, u64)>,
+    /// The rooms that bound the budgets; `None` below the feature level at which those follow the bytes.
+    ceilings: Option<Rooms>,
 }
 
 /// The bytes that a node would hold.
@@ -167,7 +172,7 @@ impl Room {
     /// The cluster does not answer.
     pub(super) fn new(
         settings: &Reply,
-        status: &Status,
+        (map, status): (&ClusterMap, &Status),
         deleted: &[(u8, PartitionId, u64)],
         changed: &SettingValues,
     ) -> anyhow::Result<Self> {
@@ -205,8 +210,15 @@ impl Room {
             let own = if deleted_keys(true) == 0 { own_bytes } else { 0 };
             (partition.replicas.clone(), own + kept_bytes(sharded, deleted_keys(false)))
         });
+        let is_auto = changed.get(MAXMEMORY).map_or(status.is_maxmemory_auto, |value| value == AUTO);
+        let mut ceilings = map.rooms();
+        ceilings.retain(|id, _| is_auto || map.node(id).is_some_and(|node| node.memory != 0));
         Ok(Self {
-            maxmemory: number("maxmemory")?,
+            maxmemory: match changed.get(MAXMEMORY).filter(|_| is_auto) {
+                Some(_) => map.capacity().map_or(status.maxmemory_bytes, |capacity| capacity.bytes),
+                None => number(MAXMEMORY)?,
+            },
+            ceilings: map.rules().follows_nodes().then_some(ceilings),
             is_evicting: text("maxmemory-policy") != Some("noeviction"),
             is_limit_new: changed.keys().any(|name| name.starts_with("maxmemory")),
             thresholds,
@@ -226,6 +238,13 @@ impl Room {
     /// A node would exceed its budget.
     pub(super) fn admit(&self, sizes: &Sizes, progress: &Progress) -> anyhow::Result<()> {
         let Some((node, Load { kept, added, budget })) = self.fullest(sizes) else { return Ok(()) };
+        if kept + added > budget && self.ceilings.as_ref().and_then(|rooms| rooms.get(node)) == Some(&budget)
+        {
+            let (held, room) = (bytes(kept + added), bytes(budget));
+            anyhow::bail!(
+                "the keys do not fit: {node} would hold {held}, and has room for {room}; add memory or nodes"
+            );
+        }
         if kept + added > budget {
             let needed_mib =
                 ((kept + added) as f64 / budget as f64 * self.maxmemory as f64 * 1.05) as u64 >> 20;
@@ -255,6 +274,15 @@ impl Room {
                 (load.kept, load.added) = (load.kept + kept, load.added + added);
                 load.budget =
                     if sizes.tags.is_sharded() { load.budget.saturating_add(share) } else { self.maxmemory };
+            }
+        }
+        if let Some(ceilings) = self.ceilings.as_ref().filter(|_| self.maxmemory != 0) {
+            // Each node gets the part of the limit that it has of the data.
+            let total = self.partitions.iter().map(|(_, kept)| kept).sum::<u64>() + sizes.total();
+            for (node, load) in &mut loads {
+                let part = u128::from(self.maxmemory) * u128::from(load.kept + load.added);
+                let ceiling = ceilings.get(node).copied().unwrap_or(u64::MAX);
+                load.budget = (part.div_ceil(total.max(1).into()) as u64).min(ceiling);
             }
         }
         let used = |load: &Load| (load.kept + load.added) as f64 / load.budget as f64;
@@ -315,6 +343,7 @@ mod tests {
             is_limit_new: false,
             thresholds: Thresholds::default(),
             partitions,
+            ceilings: None,
         };
         let sizes = |bytes: [u64; 2]| Sizes {
             bytes: bytes.into(),
@@ -322,6 +351,12 @@ mod tests {
         };
         assert!(room.is_ample(&sizes([800, 300])) && !room.is_ample(&sizes([0, 390])));
         assert_eq!(room.fullest(&sizes([800, 401])).unwrap().0.0, "b");
+        let room = Room { ceilings: Some([(NodeId("b".to_owned()), 700)].into()), ..room };
+        assert!(
+            room.is_ample(&sizes([1200, 1]))
+                && !room.is_ample(&sizes([1300, 1]))
+                && !room.is_ample(&sizes([0, 100]))
+        );
         assert!(Room { maxmemory: 0, ..room }.is_ample(&sizes([1 << 40, 0])));
     }
 }
