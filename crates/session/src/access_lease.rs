@@ -22,6 +22,9 @@ use std::collections::BTreeMap;
 pub const LEASE_US: u64 = 2_000_000;
 /// How long a node keeps a request waiting for a change. It is also the time between two renewals.
 pub const RENEW_US: u64 = 500_000;
+/// The nodes that a holder asks while the meta group is late. A node also asks those of so many of its own groups.
+const LENDERS: usize = 10;
+const OWN_GROUPS: usize = 4;
 
 /// One run of a process that holds a lease. The numbers are random.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -95,7 +98,20 @@ impl AccessLease {
 
     /// Whether `node` must be asked. The meta group is enough while it answers, so a large cluster needs few links.
     pub fn needs(&self, node: &NodeId, map: &ClusterMap, now_us: u64) -> bool {
-        self.is_meta_late(now_us) || map.meta.peers().any(|seat| seat.node == *node)
+        map.meta.peers().any(|seat| seat.node == *node)
+            || self.is_meta_late(now_us) && self.falls_back_on(node, map)
+    }
+
+    /// Whether `node` is one of the few that may lend a lease, or form a quorum with this node. If all asked all, a meta group that
+    /// is late from overload would be sent even more work.
+    fn falls_back_on(&self, node: &NodeId, map: &ClusterMap) -> bool {
+        let (Holder::Node(random) | Holder::Proxy(random)) = self.holder else { return false };
+        let mut lenders =
+            map.nodes.iter().cycle().skip(random as usize % map.nodes.len().max(1)).take(LENDERS);
+        let own =
+            map.groups.iter().filter(|group| self.own_node.iter().any(|own| group.replica_on(own).is_some()));
+        lenders.any(|lender| lender.id == *node)
+            || own.take(OWN_GROUPS).any(|group| group.replica_on(node).is_some())
     }
 
     fn is_meta_late(&self, now_us: u64) -> bool {

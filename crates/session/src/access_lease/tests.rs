@@ -57,6 +57,16 @@ fn other_nodes_are_asked_only_while_the_meta_group_is_late() {
 }
 
 #[test]
+fn a_large_cluster_without_its_meta_group_asks_few_nodes_and_each_node_keeps_its_lease() {
+    let map = testing::map(60, 64);
+    let mut lease = AccessLease::new(20, Some(node(50)));
+    let asked = Vec::from_iter((4..=60).map(node).filter(|other| lease.needs(other, &map, 0)));
+    assert!(asked.len() <= LENDERS + 3 * OWN_GROUPS, "{asked:?}");
+    asked.iter().for_each(|other| lease.receive(other, VOUCH, 0, &map));
+    assert_eq!(lease.renew(&map, 0), HELD_US);
+}
+
+#[test]
 fn one_node_neither_serves_alone_nor_holds_up_a_change() {
     for map in [testing::map(3, 16), one_copy()] {
         assert_eq!([end_with(&map, Some(3), &[]), end_with(&map, None, &[3])], [0, 0]);
