@@ -98,6 +98,27 @@ impl Sizes<'_> {
         std::iter::from_fn(|| self.relieve(placement, previous)).count() != 0
     }
 
+    /// Leaves partitions as they are in `previous`, until no node that gets a replica exceeds its memory.
+    pub fn withhold(&self, placement: &mut Placement, previous: &Placement) {
+        let mut held: BTreeMap<NodeId, u128> =
+            self.held(placement).into_iter().map(|(node, bytes)| (node.clone(), bytes)).collect();
+        for ((is, was), bytes) in
+            placement.partitions.iter_mut().zip(&previous.partitions).zip(self.partitions)
+        {
+            let is_overfull =
+                |node: &NodeId| self.rooms.get(node).is_some_and(|room| held[node] > (*room).into());
+            if is.replicas.iter().any(|node| !was.replicas.contains(node) && is_overfull(node)) {
+                is.replicas
+                    .iter()
+                    .for_each(|node| *held.entry(node.clone()).or_default() -= u128::from(*bytes));
+                was.replicas
+                    .iter()
+                    .for_each(|node| *held.entry(node.clone()).or_default() += u128::from(*bytes));
+                is.clone_from(was);
+            }
+        }
+    }
+
     /// Moves one replica from the fullest node that can give one away, and returns that move.
     ///
     /// It is the smallest replica that is enough, or else the largest that another node can take. No zone gets more replicas

@@ -98,10 +98,6 @@ fn places(
         let mut even = place_by_shares(now, &nodes, map.partitions, map.replicas).ok()?;
         sizes.fit(&mut even, now);
         next = std::cmp::min_by_key(next, even, |placement| sizes.excess(placement));
-        // An overfull node would refuse writes or evict keys, although the cluster is below its limit.
-        if map.sizing().is_maxmemory_auto && sizes.excess(&next) > sizes.excess(now) {
-            next.clone_from(now);
-        }
     }
     let is_rebalancing =
         needs_placement(map) || map.nodes.iter().any(|node| node.is_down && !down.contains(&node.id));
@@ -116,6 +112,10 @@ fn places(
         if stays {
             is.clone_from(was);
         }
+    }
+    // An overfull node would refuse writes or evict keys, although the cluster is below its limit.
+    if map.sizing().is_maxmemory_auto && !down.is_empty() {
+        sizes.withhold(&mut next, now);
     }
     // Rebalance leaders only if replicas move too, or after a split.
     if !needs_placement(map)

@@ -150,8 +150,10 @@ fn the_meta_group_survives_a_zone_too() {
 fn a_small_node_lowers_no_limit_and_healing_does_not_overfill_it() {
     let map = formed(&[("", 320), ("", 320), ("", 320), ("", 20)]);
     assert_eq!(limit_mib(&map), 320);
-    let moves = |bytes| {
-        down_change(&map, &[node(1)].into(), &[bytes; 16]).unwrap().partitions != map.placed().partitions
+    let on_small = |bytes| {
+        let healed = down_change(&map, &[node(1)].into(), &[bytes; 16]).unwrap().partitions;
+        healed.iter().filter(|seats| seats.replicas.contains(&node(4))).count()
     };
-    assert!(moves(MIB) && !moves(2 * MIB));
+    // It has 12 replicas so far, and room for 14 of the larger ones.
+    assert_eq!((on_small(MIB), on_small(20 * MIB / 14)), (16, 14));
 }

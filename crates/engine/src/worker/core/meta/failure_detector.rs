@@ -7,6 +7,7 @@ use crate::worker::core::{Context, HOUSEKEEPING_TICKS};
 use ringfort_cluster::meta::down::{down_change, is_monitored};
 use ringfort_resp::level::OLDEST_SERVED;
 use ringfort_ring::NodeId;
+use ringfort_wire::settings::MAXMEMORY;
 use ringfort_wire::{GroupId, MetaChange};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +27,7 @@ pub(super) struct FailureDetector {
     /// For each node, the ticks of the first and last heartbeat of its current unbroken series.
     last_seen: BTreeMap<NodeId, (u64, u64)>,
     /// The last epoch and set of down nodes that needed no change to the map.
-    known: Option<(u64, BTreeSet<NodeId>)>,
+    known: Option<(u64, BTreeSet<NodeId>, Option<u64>)>,
 }
 
 impl FailureDetector {
@@ -95,11 +96,14 @@ impl FailureDetector {
             .filter(|node| self.is_down(&node.id, node.is_down, ticks, down_after))
             .map(|node| node.id.clone())
             .collect();
-        let state = (map.epoch, down);
+        let bytes = Vec::from_iter(cx.shared.leaders.sizes(map.splits()).iter().map(|it| it.unwrap_or(0)));
+        // Replicas that wait for room are placed again whenever the cluster's use has changed by a sixteenth of its limit.
+        let limit = map.setting_integer(MAXMEMORY).cast_unsigned();
+        let fullness = bytes.iter().sum::<u64>().checked_div(limit / 16).filter(|_| !down.is_empty());
+        let state = (map.epoch, down, fullness);
         if self.known.as_ref() == Some(&state) || group.has_inflight() {
             return None;
         }
-        let bytes = Vec::from_iter(cx.shared.leaders.sizes(map.splits()).iter().map(|it| it.unwrap_or(0)));
         let Some(change) = down_change(map, &state.1, &bytes) else {
             self.known = Some(state);
             return None;
