@@ -265,6 +265,7 @@ impl Planned {
         lost_partitions::add_to(&mut plan, &map, empties_lost_partitions);
         lost_partitions::check(&map, empties_lost_partitions)?;
         let changes_members = !plan.is_empty();
+        plan.warnings.extend(config.zone_warning().filter(|_| changes_members));
         settings.add_to(&mut plan, &map);
         Ok(Self {
             config,

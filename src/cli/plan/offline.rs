@@ -30,14 +30,18 @@ pub(super) fn plan(old: &Path, new: &Path) -> anyhow::Result<Planned> {
     let room = SplitRoom { factor_max: FACTOR_MAX, disk_bytes: u64::MAX };
     let rooms = map.nodes.iter().map(|node| (node.id.clone(), room)).collect();
     let (changes, _) = compare(&config.settings, &of_map(&map), map.feature_level);
-    let settings = SettingsPlan { changes, ..SettingsPlan::default() };
+    let is_ignored =
+        config.cluster.maxmemory.is_some() && config.cluster.maxmemory != before.cluster.maxmemory;
+    let note = "maxmemory in [cluster] does not change a running cluster, so move it to [settings]";
+    let settings =
+        SettingsPlan { changes, evicts: false, notes: Vec::from_iter(is_ignored.then(|| note.to_owned())) };
     let is_guessed = before.nodes.iter().chain(&config.nodes).any(|node| node.memory == 0);
     let (wanted, observed) = (Wanted::of_config(&config, &map), ObservedCluster::empty(&map));
     let name = new.display().to_string();
     let planned = Planned::observing(config, wanted, Scope::File, settings, &name, (map, &observed, &rooms));
     let mut planned = planned.map_err(|refusals| refused(new, refusals))?;
     planned.notes.extend(is_guessed.then(|| {
-        format!("the room of nodes without 'memory' is that of machines with {}", bytes(MACHINE_BYTES))
+        format!("nodes without 'memory' in either file share {} on each host", bytes(MACHINE_BYTES))
     }));
     Ok(planned)
 }

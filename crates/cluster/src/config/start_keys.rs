@@ -30,7 +30,7 @@ impl StartKeys {
             "[settings]" => false,
             "[tls]" => has_tls,
             "[proxy]" => node.is_none_or(|node| key == "cluster" && node.proxy.or(node.tls_proxy).is_some()),
-            _ => !matches!(key, "id" | "host" | "weight" | "zone"),
+            _ => !matches!(key, "id" | "host" | "weight" | "zone" | "memory"),
         };
         let mut own = Config { nodes: Vec::from_iter(node.cloned()), ..config.clone() };
         own.cluster.peer_secret_file = config.peer_secret_path();
@@ -120,7 +120,7 @@ sentinel = '127.0.0.1:10'\ntls_sentinel = '127.0.0.1:11'";
     #[test]
     fn a_change_concerns_only_the_processes_that_read_the_key() {
         for (from, to, expected) in [
-            ("id = 'n1'", "id = 'n1'\nweight = 2", ["", ""]),
+            ("id = 'n1'", "id = 'n1'\nweight = 2\nmemory = '1gb'", ["", ""]),
             ("'c'", "'./c'", ["", ""]),
             ("'c'", "'new/c'", ["[tls] cert_file"; 2]),
             ("cluster = 'no'", "", ["[proxy] cluster"; 2]),

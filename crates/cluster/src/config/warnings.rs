@@ -60,6 +60,20 @@ impl Config {
         ))
     }
 
+    /// Returns a warning if two zones seem to be one, because their names differ only in case or blanks, or one has no name.
+    pub fn zone_warning(&self) -> Option<String> {
+        let holders = || self.nodes.iter().filter(|node| node.weight > 0);
+        let mut pairs = holders().flat_map(|one| holders().map(move |other| (one, other)));
+        let (one, other) = pairs.find(|(one, other)| {
+            one.zone != other.zone
+                && (one.zone.is_empty() || one.zone.trim().eq_ignore_ascii_case(other.zone.trim()))
+        })?;
+        Some(format!(
+            "{} has the zone '{}' and {} has '{}', which count as two: if they can fail together, give them one name",
+            one.id, one.zone, other.id, other.zone
+        ))
+    }
+
     /// Returns a warning if `maxmemory` seems to lack its unit.
     pub fn maxmemory_warning(&self) -> Option<String> {
         let bytes = match self.settings.get(MAXMEMORY) {
