@@ -70,6 +70,13 @@ fn a_file_with_only_nodes_grows_by_one_edit_and_its_room_follows() {
     }
     assert!(offline.contains("WITHOUT") && !said.contains("warning: "), "{offline}\n{said}");
     limit(&cluster, 40);
+    let backup = cluster.folder.join("backup.rdb").display().to_string();
+    let restore = ["restore", &backup, "--replace", "--yes", "--settings", "--config", "FILE"];
+    assert_eq!(command(&cluster, &["backup", &backup, "--config", "FILE"]).0, Some(0));
+    assert_eq!(cluster.client().call("CONFIG SET maxmemory 2mb"), "+OK\r\n");
+    let (code, said) = command(&cluster, &restore);
+    assert_eq!(code, Some(0), "{said}");
+    limit(&cluster, 40);
     assert_eq!(cluster.client().call("DBSIZE"), ":100\r\n");
     assert_eq!(command(&cluster, &["plan", "FILE"]).0, Some(0));
 }
@@ -85,6 +92,7 @@ fn omitted_keys_change_nothing_of_a_cluster_that_has_them() {
     cluster.write_config(text + "\n[settings]\nmaxmemory = 'auto'");
     let said = apply(&cluster, &[]);
     assert!(said.contains("maxmemory 5mb -> auto") && said.contains("partitions 16 -> 32"), "{said}");
+    assert!(!said.contains("restart"), "{said}");
     assert_eq!(command(&cluster, &["plan", "FILE"]).0, Some(0));
     eventually("the limit", START, || contains(cluster.client().call("CONFIG GET maxmemory"), "9437184"));
 }
@@ -111,9 +119,9 @@ fn a_hash_tag_may_take_all_the_room_of_the_cluster_and_no_more() {
 fn a_small_node_gives_replicas_away_and_no_plan_overfills_it() {
     let small = |n| memory(if n == 0 { 4 } else { 40 });
     let cluster = start(5, "partitions = 16", small);
-    assert_eq!(fill(&cluster, "key", 620), 0);
+    assert_eq!((shares(&cluster)[0].0, fill(&cluster, "key", 620)), (10, 0));
     eventually("a move", HAND_OVER, || match (shares(&cluster), cluster.status()["moves"]["total"] == 0) {
-        (shares, true) if shares[0].0 < 9 => Ok(()),
+        (shares, true) if shares[0].0 < 10 => Ok(()),
         other => Err(format!("{other:?}")),
     });
     let text = write(&cluster, "partitions = 16", small);
@@ -134,6 +142,8 @@ fn a_zone_that_must_not_be_lost_is_reported_until_a_third_one_comes() {
     eventually("the event", START, || {
         contains(command(&cluster, &["events", "--config", "FILE"]).1, "zone 'b'")
     });
+    write(&cluster, "partitions = 16", zones("aAbb"));
+    assert!(command(&cluster, &["plan", "FILE"]).1.contains("n1 has the zone 'a' and n2 has 'A'"));
     write(&cluster, "partitions = 16", zones("aabc"));
     apply(&cluster, &[]);
     assert_eq!(Vec::from_iter(shares(&cluster).iter().map(|(replicas, _)| *replicas)), [8, 8, 16, 16]);
@@ -152,7 +162,8 @@ fn new_nodes_leave_the_empty_cluster_that_they_have_formed_but_none_with_keys() 
     new.write_config(format!("{head}[[node]]{}", nodes.split_once("[[node]]").expect("two nodes").1));
     new.start_node(1);
     let call = |line: &str| new.node_client(1).call(line);
-    eventually("a second cluster", START, || new.node_json(1).and_then(|_| contains(call("SET a b"), "+OK")));
+    new.wait_until_joined(1);
+    eventually("a second cluster", START, || contains(call("SET a b"), "+OK"));
     let replace = || command(&new, &["apply", "FILE", "--yes", "--at", &old.addresses[0].client.to_string()]);
     eventually("a key", START, || {
         new.keys_on(1).and_then(|keys| if keys == 1 { Ok(()) } else { Err(String::new()) })

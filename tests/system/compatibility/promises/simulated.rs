@@ -34,7 +34,7 @@ use serde_json::Value as Json;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// Adds the fields of the nodes' JSON replies, and of the tools' output that is derived from them.
@@ -64,20 +64,24 @@ pub(super) fn add(list: &mut List) {
     Fields::of(plans(&plain, &addresses)).add_to(list, "ringfort plan --json");
 
     let [first, others @ ..] = listeners;
-    serve(first, Vec::from(nodes()));
+    let served = serve(first, Vec::from(nodes()));
     for other in others {
         // This node counts as down, because it closes every connection at once.
         std::thread::spawn(move || other.incoming().for_each(drop));
     }
     let at = addresses[0].to_string();
-    let statuses = nodes().map(|_| parse(&ringfort(&["status", "--json", "--at", &at]).stdout));
+    let statuses = [0, 1].map(|index| {
+        served.store(index, Ordering::SeqCst);
+        parse(&ringfort(&["status", "--json", "--at", &at]).stdout)
+    });
     Fields::of(statuses).add_to(list, "ringfort status --json");
     Fields::of([watched(addresses[1])]).add_to(list, "ringfort status --watch --json");
 }
 
 fn config(addresses: &[SocketAddr], replicas: u16) -> Config {
     let mut toml = format!(
-        "[cluster]\nname = \"x\"\npartitions = 16\nreplicas = {replicas}\ndurability = \"buffered\"\nleaders = \"\"\n"
+        "[cluster]\nname = \"x\"\npartitions = 16\nreplicas = {replicas}\ndurability = \"buffered\"\nleaders = \"\"\n\
+         implied_tags = []\nmaxmemory = \"1gb\"\n"
     );
     for (n, client) in addresses.iter().enumerate() {
         toml += &format!("[[node]]\nid = \"n{n}\"\nclient = \"{client}\"\npeer = \"127.0.0.1:{}\"\n", n + 1);
@@ -294,18 +298,19 @@ fn parse(json: &[u8]) -> Json {
     serde_json::from_slice(json).unwrap_or_else(|e| panic!("{e}: {}", String::from_utf8_lossy(json)))
 }
 
-/// Answers the queries of successive `ringfort status` runs, each with the next of `nodes`.
-fn serve(listener: TcpListener, nodes: Vec<View>) {
+/// Answers the queries of `ringfort status`, as the one of `nodes` whose index is in the result.
+fn serve(listener: TcpListener, nodes: Vec<View>) -> Arc<AtomicUsize> {
+    let chosen = Arc::new(AtomicUsize::new(0));
+    let index = Arc::clone(&chosen);
     std::thread::spawn(move || {
-        for node in nodes {
-            for query in [RingfortQuery::Map, RingfortQuery::Node] {
-                let (mut stream, _) = listener.accept().expect("a connection");
-                let _ = stream.read(&mut [0; 256]).expect("a question");
-                let json = node.ringfort(query).expect("it has a map");
-                write!(stream, "${}\r\n{json}\r\n", json.len()).expect("somebody reads");
-            }
+        for query in [RingfortQuery::Map, RingfortQuery::Node].into_iter().cycle() {
+            let (mut stream, _) = listener.accept().expect("a connection");
+            let _ = stream.read(&mut [0; 256]).expect("a question");
+            let json = nodes[index.load(Ordering::SeqCst)].ringfort(query).expect("it has a map");
+            write!(stream, "${}\r\n{json}\r\n", json.len()).expect("somebody reads");
         }
     });
+    chosen
 }
 
 /// Returns the output of `ringfort status --watch --json` for a cluster that does not answer.
