@@ -112,6 +112,10 @@ fn a_dead_nodes_keys_miss_until_others_take_them_and_it_gets_its_share_back() {
     }
     // This backup blocks on its pipe before it has read the last partition of n3.
     wait_for(&cluster, &lost[..1], "SETRANGE {@}large 2999999 x", ":3000000\r\n");
+    // In an outage, INFO has the counts that the proxy has last heard of.
+    eventually("the report of n3", START, || {
+        contains(cluster.client().call("INFO"), "ringfort_db0_bytes:300")
+    });
     let mut running = cluster.tool("backup -").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     running.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
 
