@@ -5,6 +5,7 @@
 //! unknown outcome fits only where it has taken effect.
 
 use super::{CheckResult, require};
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 /// Number of keys. Each holds a positive number, and a missing key counts as 0.
@@ -67,7 +68,8 @@ pub(crate) struct Prefix {
 /// # Errors
 /// No such order exists. The text shows where the longest attempt has ended.
 pub(crate) fn one_redis(chains: &[Chain], histories: &KeyHistories) -> CheckResult {
-    let search = Search { chains, histories };
+    let limits = chains.iter().map(|chain| limits_of(chain, histories)).collect();
+    let search = Search { chains, histories, limits };
     let start = State { placed: vec![0; chains.len()], changes: [0; KEYS] };
     let (mut furthest, mut stack, mut seen) = (start.clone(), vec![start], BTreeSet::new());
     while let Some(mut state) = stack.pop().filter(|_| seen.len() < STATES_MAX) {
@@ -76,11 +78,14 @@ pub(crate) fn one_redis(chains: &[Chain], histories: &KeyHistories) -> CheckResu
             return Ok(());
         }
         if seen.insert(state.hash()) {
-            stack.extend(search.next_states(&state));
+            if !search.has_passed_a_read(&state) {
+                stack.extend(search.next_states(&state));
+            }
             furthest = std::cmp::max_by_key(furthest, state, |state| state.placed.iter().sum::<usize>());
         }
     }
-    require("one serial order explains all replies", false, || search.describe(&furthest))
+    let ending = if seen.len() < STATES_MAX { "" } else { "\nThe search has given up." };
+    require("one serial order explains all replies", false, || search.describe(&furthest) + ending)
 }
 
 impl Op {
@@ -138,6 +143,28 @@ impl State {
 struct Search<'a> {
     chains: &'a [Chain],
     histories: &'a KeyHistories,
+    /// The [`limits_of`] each chain.
+    limits: Vec<Vec<[usize; KEYS]>>,
+}
+
+/// For each number of placed calls of `chain`: the most changes of each key after which its further reads can still fit.
+fn limits_of(chain: &Chain, histories: &KeyHistories) -> Vec<[usize; KEYS]> {
+    let mut limit = [usize::MAX; KEYS];
+    let mut limits = vec![limit];
+    for call in chain.calls.iter().rev() {
+        let keys = match call.ops.first() {
+            Some(Op::Get(key)) => std::slice::from_ref(key),
+            Some(Op::MGet(keys)) => keys,
+            _ => &[],
+        };
+        for (&key, seen) in keys.iter().zip(call.answer.iter().flat_map(|answer| &answer.numbers)) {
+            let last = histories[key].iter().rposition(|value| value == seen);
+            limit[key] = limit[key].min(last.unwrap_or(usize::MAX));
+        }
+        limits.push(limit);
+    }
+    limits.reverse();
+    limits
 }
 
 impl Search<'_> {
@@ -149,12 +176,17 @@ impl Search<'_> {
 
     /// The heads that no other call has to precede.
     fn candidates(&self, state: &State) -> Vec<(usize, &Call)> {
+        let is_free = self.is_free(state);
+        self.heads(state).filter(|(_, call)| is_free(call)).collect()
+    }
+
+    /// Tells whether no call of another chain has to precede a call.
+    fn is_free(&self, state: &State) -> impl Fn(&Call) -> bool {
         let first_answer = self.heads(state).filter_map(|(_, call)| Some(call.answer.as_ref()?.at)).min();
-        let may_come_next = |(_, call): &(usize, &Call)| {
+        move |call| {
             first_answer.is_none_or(|at| call.sent_at < at)
                 && call.follows.is_none_or(|prefix| state.placed[prefix.chain] >= prefix.len)
-        };
-        self.heads(state).filter(may_come_next).collect()
+        }
     }
 
     fn values(&self, changes: [usize; KEYS]) -> [u64; KEYS] {
@@ -185,10 +217,47 @@ impl Search<'_> {
         }
     }
 
-    /// The states after one more write. The one whose reply came first is the likeliest, and comes last.
+    /// Whether a read that is still to be placed has seen a value that its key will not have again.
+    fn has_passed_a_read(&self, state: &State) -> bool {
+        let mut limits = self.limits.iter().zip(&state.placed).map(|(limits, placed)| limits[*placed]);
+        limits.any(|limit| limit.iter().zip(state.changes).any(|(limit, changes)| changes > *limit))
+    }
+
+    /// How many changes of a key pass before it has a value that the rest of `chain` writes.
+    fn changes_until_needed(&self, state: &State, chain: usize) -> Option<usize> {
+        let until = |key: usize, is_written: &dyn Fn(&[u64]) -> bool| {
+            self.histories[key][state.changes[key]..].windows(2).position(is_written)
+        };
+        let mut ops = self.chains[chain].calls[state.placed[chain]..].iter().flat_map(|call| &call.ops);
+        ops.find_map(|op| match op {
+            Op::Set(key, value) => until(*key, &|change| change[1] == *value),
+            Op::MSet(keys, value) => until(keys[0], &|change| change[1] == *value),
+            Op::IncrBy(key, amount) => until(*key, &|change| change[1] == change[0] + amount),
+            _ => None,
+        })
+    }
+
+    /// The states after one more write. The likeliest comes last: the one whose reply came first, or else the one whose chain
+    /// is needed first.
     fn next_states(&self, state: &State) -> Vec<State> {
         let mut candidates = self.candidates(state);
-        candidates.sort_by_key(|(_, call)| call.answer.as_ref().map(|answer| std::cmp::Reverse(answer.at)));
+        // Unanswered chains with equal rests can stand in for each other. An outage leaves many lone flushes, and trying each
+        // subset of them would exhaust the search.
+        let (mut rests, is_free) = (Vec::new(), self.is_free(state));
+        candidates.retain(|(chain, call)| {
+            let rest = &self.chains[*chain].calls[state.placed[*chain]..];
+            if call.answer.is_some() || !rest.iter().all(&is_free) {
+                return true;
+            }
+            let ops: Vec<_> = rest.iter().map(|call| &call.ops).collect();
+            let is_new = !rests.contains(&ops);
+            rests.push(ops);
+            is_new
+        });
+        candidates.sort_by_cached_key(|(chain, call)| {
+            let answered_at = call.answer.as_ref().map(|answer| Reverse(answer.at));
+            (answered_at, self.changes_until_needed(state, *chain).map(Reverse))
+        });
         let place = |(chain, call): (usize, &Call)| {
             let changes = self.changes_after(call, state.changes)?;
             let is_last = state.placed[chain] + 1 == self.chains[chain].calls.len();
