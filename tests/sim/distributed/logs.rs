@@ -163,8 +163,8 @@ impl Logs {
         self.partitions[usize::from(p.0)].held_at.contains(&index)
     }
 
-    /// The digest that a partition had at `index`. Applies its whole log again.
-    pub(crate) fn digest_at(&self, p: PartitionId, index: u64) -> u64 {
+    /// The state that a partition had at `index`. Applies its whole log again.
+    pub(crate) fn state_at(&self, p: PartitionId, index: u64) -> PartitionMachine {
         let partition = &self.partitions[usize::from(p.0)];
         let mut machine = splits::restore(&partition.machine, &partition.first_state);
         let mut turns = Turns::new(usize::MAX);
@@ -174,7 +174,7 @@ impl Logs {
                 machine.apply_in_turns(&mut turns, *at, data, |_, _| {}).unwrap();
             }
         }
-        machine.digest()
+        machine
     }
 
     /// Checks that a backup's `indexes`, one for each partition, divide no attempt.

@@ -203,7 +203,7 @@ impl World {
     fn check_partition(&mut self, Reading { partition, cut, replay, .. }: Reading) -> Result<(), String> {
         let told = |error: String| format!("backups: {partition:?}: {error}");
         let machine = replay.expect("it was read").finish(&cut).map_err(|error| told(error.to_string()))?;
-        let digests = (machine.digest(), self.backup_logs().digest_at(partition, cut.index));
+        let digests = (machine.digest(), self.backup_logs().state_at(partition, cut.index).digest());
         laws::exact_backup(0, cut.index, Some(digests)).map_err(|v| told(v.to_string()))?;
         self.report.rebuilt += 1;
         if !self.rng.one_in(8) && !self.is_local_client_paused(self.backups.connections[&partition.0]) {

@@ -60,8 +60,13 @@ impl World {
                 continue;
             }
             // Ending a transaction leads to a state that the cluster need not have had.
-            if !copies.had_holds_at(partition, index) && self.rng.one_in(8) {
-                let digests = (machine.digest(), copies.digest_at(partition, index));
+            if copies.had_holds_at(partition, index) || !self.rng.one_in(8) {
+                continue;
+            }
+            // The backup also drops the marks of blocked clients, which changes keys only if writes wait behind one.
+            let real = copies.state_at(partition, index);
+            if real.waiting_len() == 0 {
+                let digests = (machine.store().digest(), real.store().digest());
                 laws::exact_backup(0, index, Some(digests)).map_err(|violation| violation.to_string())?;
             }
         }
