@@ -190,6 +190,10 @@ impl World {
                 }
                 self.report.imported_writes += 1;
             }
+            (Action::Restore(restores::Request::Announce(progress)), Some(Value::Simple(_))) => {
+                let (request, line) = progress.next_write();
+                return Ok(Some(self.send_import_call(call.local, Action::Restore(request), &line)));
+            }
             (Action::Restore(request), Some(reply)) => {
                 if let Some(progress) = self.check_restore_reply(request, reply)? {
                     self.imports.restored = progress;

@@ -24,9 +24,19 @@ pub(super) struct Progress {
     keys: usize,
 }
 
+impl Progress {
+    /// The write of the next key, and its line.
+    pub(super) fn next_write(self) -> (Request, String) {
+        let Self { id, keys } = self;
+        (Request::Write(Self { id, keys: keys + 1 }), format!("SET {} {id}", KEYS[keys]))
+    }
+}
+
 /// A request in the database of the restores.
 #[derive(Clone, Copy)]
 pub(super) enum Request {
+    /// Precedes the next write of a restore, which is that restore's only once this is answered.
+    Announce(Progress),
     /// A write, with the progress that its success means.
     Write(Progress),
     Read,
@@ -49,9 +59,8 @@ impl World {
             Some(id) if keys == KEYS.len() => self.change_imports(Change::Forget(id)),
             Some(id) if !self.is_loading_everywhere() => self.change_imports(Change::Load(id, 1 << DATABASE)),
             Some(id) if self.rng.one_in(2) => {
-                let lines =
-                    format!("SELECT {DATABASE}\r\nRINGFORT IMPORT WRITES {id}\r\nSET {} {id}", KEYS[keys]);
-                return (Request::Write(Progress { id, keys: keys + 1 }), lines);
+                let lines = format!("SELECT {DATABASE}\r\nRINGFORT IMPORT WRITES {id}");
+                return (Request::Announce(Progress { id, keys }), lines);
             }
             None if self.rng.one_in(2) => self.begin_restore(),
             _ => {}
