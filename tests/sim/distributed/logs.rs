@@ -62,6 +62,8 @@ struct Partition {
     claims: BTreeMap<(AttemptId, u8), u64>,
     /// The indexes after which the partition had holds.
     held_at: BTreeSet<u64>,
+    /// The index of the first entry about the key of a blocked client.
+    first_await: Option<u64>,
     /// Every entry so far, with its index.
     entries: Vec<(u64, Vec<u8>)>,
     /// A snapshot of the state before those entries.
@@ -127,6 +129,7 @@ impl Logs {
             holds: Vec::new(),
             claims: BTreeMap::new(),
             held_at: BTreeSet::new(),
+            first_await: None,
             entries: Vec::new(),
             seal_index: 0,
         });
@@ -161,6 +164,13 @@ impl Logs {
     /// Whether a partition had holds after the entry at `index`.
     pub(crate) fn had_holds_at(&self, p: PartitionId, index: u64) -> bool {
         self.partitions[usize::from(p.0)].held_at.contains(&index)
+    }
+
+    /// Whether a partition, or any before its split, had marked a blocked client's key by `index`.
+    pub(crate) fn had_marks_by(&self, p: PartitionId, index: u64) -> bool {
+        let ancestors = std::iter::successors(self.parents.as_deref(), |logs| logs.parents.as_deref());
+        self.partitions[usize::from(p.0)].first_await.is_some_and(|first| first <= index)
+            || ancestors.flat_map(|logs| &logs.partitions).any(|parent| parent.first_await.is_some())
     }
 
     /// The state that a partition had at `index`. Applies its whole log again.
@@ -452,6 +462,8 @@ impl Partition {
         }
         (self.index, self.holds) = (index, self.machine.holds());
         self.held_at.extend((!self.holds.is_empty()).then_some(index));
+        self.first_await =
+            self.first_await.or(ops.iter().any(|op| op.kind == OpKind::Await).then_some(index));
         for (hold, before, slots) in resting.iter().filter(|(hold, ..)| self.holds.contains(hold)) {
             laws::held_slots_rest(hold, *before, self.digest_of(hold, slots))?;
         }

@@ -63,12 +63,14 @@ impl World {
             if copies.had_holds_at(partition, index) || !self.rng.one_in(8) {
                 continue;
             }
-            // The backup also drops the marks of blocked clients, which changes keys only if writes wait behind one.
             let real = copies.state_at(partition, index);
-            if real.waiting_len() == 0 {
-                let digests = (machine.store().digest(), real.store().digest());
-                laws::exact_backup(0, index, Some(digests)).map_err(|violation| violation.to_string())?;
-            }
+            // The backup also drops the marks of blocked clients, which changes keys only if writes wait behind one.
+            let digests = match copies.had_marks_by(partition, index) {
+                false => (machine.digest(), real.digest()),
+                true if real.waiting_len() == 0 => (machine.store().digest(), real.store().digest()),
+                true => continue,
+            };
+            laws::exact_backup(0, index, Some(digests)).map_err(|violation| violation.to_string())?;
         }
         self.report.completed_offline += cut.completed.len() as u64;
         Ok(())
