@@ -26,7 +26,7 @@ pub(super) struct FailureDetector {
     expected_since: BTreeMap<NodeId, u64>,
     /// For each node, the ticks of the first and last heartbeat of its current unbroken series.
     last_seen: BTreeMap<NodeId, (u64, u64)>,
-    /// The last epoch and set of down nodes that needed no change to the map.
+    /// The last epoch, down nodes and used sixteenths of `maxmemory` that needed no change to the map.
     known: Option<(u64, BTreeSet<NodeId>, Option<u64>)>,
 }
 
