@@ -462,8 +462,9 @@ impl Partition {
         }
         (self.index, self.holds) = (index, self.machine.holds());
         self.held_at.extend((!self.holds.is_empty()).then_some(index));
-        self.first_await =
-            self.first_await.or(ops.iter().any(|op| op.kind == OpKind::Await).then_some(index));
+        if ops.iter().any(|op| op.kind == OpKind::Await) {
+            self.first_await.get_or_insert(index);
+        }
         for (hold, before, slots) in resting.iter().filter(|(hold, ..)| self.holds.contains(hold)) {
             laws::held_slots_rest(hold, *before, self.digest_of(hold, slots))?;
         }
