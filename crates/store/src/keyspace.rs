@@ -26,6 +26,7 @@ pub(crate) mod poppable;
 mod prefetch;
 mod reader;
 pub(crate) mod reclaim;
+pub(crate) mod relocation;
 mod scratch;
 mod slot_keys;
 pub(crate) mod slots;

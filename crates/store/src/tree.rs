@@ -101,6 +101,16 @@ impl<O: Order> Tree<O> {
         self.root.sum
     }
 
+    /// Does one step of a [pass](crate::keyspace::relocation) from entry `index` on, and returns the entries that it has
+    /// passed and the bytes that it has copied. If the tree has no such entry, it makes `index` one of the next tree.
+    pub(crate) fn relocate(&mut self, index: &mut u64) -> Option<Sum> {
+        let Some(rest) = index.checked_sub(self.root.sum.len) else {
+            return Some(self.root.relocate(*index));
+        };
+        *index = rest;
+        None
+    }
+
     /// Checks all invariants.
     ///
     /// # Panics

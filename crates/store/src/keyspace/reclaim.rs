@@ -10,6 +10,7 @@ use crate::{
     Store,
     keyspace::{
         databases::{Database, Stripe},
+        relocation::Relocation,
         slots::{RecordPosition, SlotTables},
         undo::{DiscardedDraft, DiscardedLog},
     },
@@ -30,6 +31,7 @@ const CHUNK_STEPS: usize = 1024;
 pub(crate) struct Reclaim {
     queue: VecDeque<Garbage>,
     larges: LargeGarbage,
+    relocation: Option<Relocation>,
 }
 
 #[derive(Debug)]
@@ -51,7 +53,17 @@ impl Store {
         let mode = if self.usage.is_evicting() { DefragMode::Busy } else { DefragMode::Idle };
         let defrag =
             |Stripe { tables, .. }: &mut Stripe| tables.compact() || (0..max).all(|_| tables.defrag(mode));
-        self.garbage.step_when_idle(max) || self.databases.stripes_mut().any(defrag)
+        self.garbage.step_when_idle(max) || self.databases.stripes_mut().any(defrag) || self.relocate()
+    }
+
+    /// Has [`Store::reclaim`] [move](super::relocation) all long strings and large collections once, unless it is doing so.
+    pub fn start_relocation(&mut self) {
+        self.garbage.relocation.get_or_insert_default();
+    }
+
+    pub(super) fn relocate(&mut self) -> bool {
+        self.garbage.relocation.take_if(|pass| !pass.step(&mut self.databases));
+        self.garbage.relocation.is_some()
     }
 
     /// Frees up to `max` pieces of garbage for a command, and charges the turn for it. Otherwise the thousands of short

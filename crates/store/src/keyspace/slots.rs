@@ -37,6 +37,7 @@ mod walks;
 
 use std::sync::Arc;
 
+use super::relocation::Relocation;
 use crate::{
     PrefetchStage,
     keyspace::{
@@ -469,6 +470,27 @@ impl SlotTables {
     /// Compacts up to one chunk of the long records. Returns whether work may remain.
     pub(crate) fn compact(&mut self) -> bool {
         self.boxed.compact(DefragMode::Idle)
+    }
+
+    /// Moves the next block of a pass, and returns the bytes that it has copied. `None` after the last one.
+    pub(super) fn relocate(&mut self, pass: &mut Relocation) -> Option<u64> {
+        let Some(id) = pass.value.checked_sub(self.boxed.ids()) else {
+            pass.value += 1;
+            return Some(self.boxed.relocate(pass.value - 1) as u64);
+        };
+        let large = self.larges.items.get_mut(id)?.as_mut();
+        let moved = large.and_then(|large| {
+            if pass.entry == 0 {
+                let moved = Box::new(core::mem::take(&mut **large));
+                *large = moved;
+            }
+            large.body.relocate(pass.entry)
+        });
+        match moved {
+            Some(moved) => pass.entry += moved.len,
+            None => (pass.value, pass.entry) = (pass.value + 1, 0),
+        }
+        Some(moved.map_or(0, |moved| moved.bytes))
     }
 
     /// Frees about `max` pieces of tables that are no longer in use. Returns whether any remain.

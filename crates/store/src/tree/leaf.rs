@@ -3,7 +3,7 @@
 use core::{fmt, ops::Range};
 use std::sync::Arc;
 
-use crate::record::arena::prefetch_bytes;
+use crate::{keyspace::relocation::MOVED_BYTES_MAX, record::arena::prefetch_bytes};
 
 /// Size of the reference counts that an `Arc` stores in front of the bytes.
 const ARC_HEADER_BYTES: usize = 16;
@@ -92,6 +92,15 @@ impl Leaf {
             set_free(room, new_len);
         }
         &mut room[FREE_BYTES..FREE_BYTES + new_len]
+    }
+
+    /// Moves the leaf to a new allocation if that can free the old one, and returns the bytes that it has copied.
+    pub(super) fn relocate(&mut self) -> usize {
+        if self.is_shared() || self.0.len() > MOVED_BYTES_MAX {
+            return 0;
+        }
+        self.0 = Arc::from(&*self.0);
+        self.0.len()
     }
 
     /// Whether content of `len` bytes fits into the current allocation.

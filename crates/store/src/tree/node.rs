@@ -146,6 +146,28 @@ impl<O: Order> Child<O> {
         }
     }
 
+    /// Moves the leaf that has entry `index` to a new allocation, and the inner nodes that start with that entry. Returns the
+    /// number of entries that need no further visit, and the bytes that it has copied.
+    pub(super) fn relocate(&mut self, mut index: u64) -> Sum {
+        let len = self.sum.len - index;
+        match &mut self.node {
+            Node::Leaf(leaf) => Sum { len, bytes: leaf.relocate() as u64 },
+            Node::Inner(inner) if Arc::strong_count(inner) > 1 => Sum { len, bytes: 0 },
+            Node::Inner(inner) => {
+                if index == 0 {
+                    *inner = Arc::new(Inner::clone(inner));
+                }
+                for child in &mut Arc::make_mut(inner).children {
+                    match index.checked_sub(child.sum.len) {
+                        Some(rest) => index = rest,
+                        None => return child.relocate(index),
+                    }
+                }
+                unreachable!("a node has the entries of its children")
+            }
+        }
+    }
+
     /// Calls `edit` to change the leaf at the end of a path and its sum, and inserts the leaves that it returns after
     /// that leaf. Returns the nodes that were split off this node, for the parent to insert.
     pub(super) fn edit(

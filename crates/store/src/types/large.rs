@@ -148,6 +148,18 @@ impl Body {
         }
     }
 
+    /// Like [`Tree::relocate`], with `index` counting through all trees of the collection.
+    pub(crate) fn relocate(&mut self, mut index: u64) -> Option<Sum> {
+        let index = &mut index;
+        match self {
+            Self::Set(members) => members.relocate(index),
+            Self::Hash(hash) => hash.relocate(index),
+            Self::List(items) => items.relocate(index),
+            Self::SortedSet(scored) => scored.relocate(index),
+            Self::Stream(stream) => stream.entries.relocate(index).or_else(|| stream.groups.relocate(index)),
+        }
+    }
+
     /// Serialises entries from index `from` on, in canonical order (for lists and sorted sets, their own order). Stops
     /// before exceeding `bytes_max`, but writes at least one entry. Returns the number written, which is 0 at the end.
     pub(crate) fn write_entries(&self, from: u64, bytes_max: usize, out: &mut Vec<u8>) -> u64 {

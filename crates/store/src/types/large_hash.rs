@@ -113,6 +113,14 @@ impl From<Fields> for LargeHash {
 }
 
 impl LargeHash {
+    /// Like [`Tree::relocate`], for all trees.
+    pub(crate) fn relocate(&mut self, index: &mut u64) -> Option<Sum> {
+        self.lasting.relocate(index).or_else(|| {
+            let timed = self.timed.as_mut()?;
+            timed.values.relocate(index).or_else(|| timed.order.relocate(index))
+        })
+    }
+
     /// The fields without an expiry.
     pub(crate) fn lasting(&self) -> &Fields {
         &self.lasting

@@ -27,6 +27,11 @@ impl LargeSortedSet {
         Self { order: self.order.share(), scores: self.scores.share() }
     }
 
+    /// Like [`Tree::relocate`], for both trees.
+    pub(crate) fn relocate(&mut self, index: &mut u64) -> Option<Sum> {
+        self.order.relocate(index).or_else(|| self.scores.relocate(index))
+    }
+
     /// Number and bytes of the entries, counting each once.
     pub(crate) fn sum(&self) -> Sum {
         self.order.sum()

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::Slab;
 use crate::{
+    keyspace::relocation::MOVED_BYTES_MAX,
     record::{
         Record, SHARED_BYTES_MIN, SPARE_RATIO,
         arena::{CHUNK_BYTES, DefragMode, release_pages_in},
@@ -121,6 +122,24 @@ impl BoxedRecords {
             Body::InHeap(block) => block.move_to(start),
             Body::Own(_) => unreachable!("the owner of a block has that block"),
         })
+    }
+
+    /// One more than the highest number that a record has had.
+    pub(super) fn ids(&self) -> usize {
+        self.records.items.len()
+    }
+
+    /// Moves a body to a new allocation if it has one to itself, and returns the bytes that it has copied.
+    pub(super) fn relocate(&mut self, id: usize) -> usize {
+        let Some(Boxed { body: Body::Own(body), .. }) = &mut self.records.items[id] else { return 0 };
+        if Arc::strong_count(body) > 1 || body.capacity() > MOVED_BYTES_MAX {
+            return 0;
+        }
+        // The spare capacity of a string that grows by APPEND stays.
+        let mut moved = Vec::with_capacity(body.capacity());
+        moved.extend_from_slice(body);
+        *body = Arc::new(moved);
+        body.len()
     }
 
     /// Frees about one chunk's worth of records that are no longer in use. Returns `false` if nothing was left.

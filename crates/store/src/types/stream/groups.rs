@@ -98,6 +98,11 @@ pub(crate) struct Pending {
 }
 
 impl Groups {
+    /// Like [`Tree::relocate`].
+    pub(crate) fn relocate(&mut self, index: &mut u64) -> Option<Sum> {
+        self.rows.relocate(index)
+    }
+
     pub(super) fn sum(&self) -> Sum {
         self.rows.sum()
     }
