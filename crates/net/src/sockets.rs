@@ -5,6 +5,7 @@
 //! socket, a [pass](crate::pace::Pass) for a large reply, or the end of its connection.
 
 mod client;
+mod intake;
 mod io;
 mod ready;
 
@@ -15,7 +16,9 @@ use crate::stream::ClientStream;
 use crate::turns::Turns;
 use client::Client;
 use core::cell::RefCell;
+use intake::{Admission, Intake, SHORT_READ_BYTES};
 use ready::ReadyClients;
+use ringfort_session::Session;
 use ringfort_uring::{Operation, SLOT_BYTES, SLOTS, Uring};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -48,6 +51,8 @@ pub trait Sessions: 'static {
     fn write(stream: &ClientStream, bytes: &[u8]) -> std::io::Result<usize> {
         stream.try_write(bytes)
     }
+    /// The client's session, by which the [memory of its commands](intake) is bounded.
+    fn session(&mut self, client: u64) -> Option<&mut Session>;
     /// Whether the client should be read.
     fn wants_input(&mut self, client: u64) -> bool;
     /// Passes bytes received from the client to its session.
@@ -90,6 +95,7 @@ pub struct Sockets<S> {
 struct Scratch {
     uring: Option<Uring>,
     ready: Vec<u64>,
+    intake: Intake,
     /// The client in each slot of the batch, and the number of bytes to read or write at most.
     batch: Vec<(Rc<Client>, usize)>,
     /// For reads outside a batch.
@@ -100,8 +106,13 @@ impl<S: Sessions> Sockets<S> {
     /// Creates an empty set of sockets for the calling thread, which uses [`Io::in_use`].
     pub fn new(core: Rc<RefCell<S>>, turns: Arc<Turns>, pace: Rc<BulkPace>) -> Rc<Self> {
         let buffer = vec![0; READ_BYTES].into_boxed_slice();
-        let scratch =
-            RefCell::new(Scratch { uring: io::open(), ready: Vec::new(), batch: Vec::new(), buffer });
+        let scratch = RefCell::new(Scratch {
+            uring: io::open(),
+            ready: Vec::new(),
+            intake: Intake::default(),
+            batch: Vec::new(),
+            buffer,
+        });
         Rc::new(Self { core, clients: RefCell::default(), ready: ReadyClients::new(turns), pace, scratch })
     }
 
@@ -131,23 +142,47 @@ impl<S: Sessions> Sockets<S> {
         let (core, scratch) = (&mut *self.core.borrow_mut(), &mut *self.scratch.borrow_mut());
         let mut ready = core::mem::take(&mut scratch.ready);
         self.ready.take(&mut ready);
+        scratch.intake.begin_turn(&mut ready, &mut |id| core.session(id).map(Session::held_commands));
         for ids in ready.chunks(SLOTS) {
             let is_batch = BATCH_MIN <= ids.len() && scratch.uring.is_some();
             for client in ids.iter().filter_map(|&id| self.get(id)) {
                 if !client.is_to_read(core) {
                     // Backpressure: leave the input in the socket until the session wants more.
                     client.park();
-                } else if is_batch && !client.stream.is_tls() {
-                    scratch.batch.push((client, READ_BYTES));
-                } else {
-                    let read = client.stream.try_read(&mut scratch.buffer);
-                    client.received(read.map(|count| &scratch.buffer[..count]), S::received_at(), core, self);
+                    continue;
+                }
+                match scratch.intake.admit(client.id, &mut |id| core.session(id).map(Session::held_commands))
+                {
+                    Admission::Wait => {
+                        core.session(client.id).into_iter().for_each(Session::leave_input_unread)
+                    }
+                    // TLS decrypts whole records, so it cannot make a short read.
+                    _ if client.stream.is_tls() => self.receive_one(&client, READ_BYTES, core, scratch),
+                    Admission::ReadShort => self.receive_one(&client, SHORT_READ_BYTES, core, scratch),
+                    Admission::Read if is_batch => scratch.batch.push((client, READ_BYTES)),
+                    Admission::Read => self.receive_one(&client, READ_BYTES, core, scratch),
                 }
             }
             self.receive_batch(core, scratch);
         }
         ready.clear();
         scratch.ready = ready;
+    }
+
+    fn receive_one(
+        self: &Rc<Self>,
+        client: &Rc<Client>,
+        bytes_max: usize,
+        core: &mut S,
+        scratch: &mut Scratch,
+    ) {
+        let read = client.stream.try_read(&mut scratch.buffer[..bytes_max]);
+        let count = *read.as_ref().unwrap_or(&0);
+        scratch.intake.add(client.id, client.is_holder.replace(true), count);
+        client.received(read.map(|count| &scratch.buffer[..count]), S::received_at(), core, self);
+        if bytes_max < READ_BYTES && count == bytes_max {
+            core.session(client.id).into_iter().for_each(Session::leave_input_unread);
+        }
     }
 
     fn receive_batch(self: &Rc<Self>, core: &mut S, scratch: &mut Scratch) {
@@ -158,6 +193,7 @@ impl<S: Sessions> Sockets<S> {
             let read = uring.outcome(slot);
             // The read bypassed tokio, which would otherwise go on reporting the socket as readable.
             client.stream.record_read(&read, room);
+            scratch.intake.add(client.id, client.is_holder.replace(true), *read.as_ref().unwrap_or(&0));
             client.received(read.map(|count| &uring.slot(slot)[..count]), now, core, self);
         }
         scratch.settle(ran);
@@ -196,6 +232,10 @@ impl<S: Sessions> Sockets<S> {
             client.settle(core, self);
         }
         self.send_batch(core, scratch, now);
+        let release = &mut |id| self.get(id).iter().for_each(|client| client.is_holder.set(false));
+        if scratch.intake.end_turn(&mut |id| core.session(id).map(Session::held_commands), release) {
+            self.ready.turns.request();
+        }
     }
 
     fn send_batch(self: &Rc<Self>, core: &mut S, scratch: &mut Scratch, now: S::Now) {

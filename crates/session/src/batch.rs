@@ -136,6 +136,11 @@ impl Batch {
         self.bytes.len()
     }
 
+    /// Total capacity of the buffers, in bytes.
+    pub(crate) fn buffer_bytes(&self) -> usize {
+        self.bytes.capacity() + self.entries.capacity() * size_of::<Entry>()
+    }
+
     pub(crate) fn free_buffers(&mut self) {
         self.clear();
         self.entries = Vec::new();

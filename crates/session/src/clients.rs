@@ -71,7 +71,8 @@ const WALL_STEP_US: u64 = 2_000;
 /// Least time between two warnings of HTTP requests, µs: a web page may send thousands.
 const HTTP_WARNING_US: u64 = 5_000_000;
 
-/// Limit on the bytes of commands and replies held for all clients of a process, like Redis's `maxmemory-clients`.
+/// Limit on the bytes of commands and replies held for all clients of a process, like Redis's `maxmemory-clients`. A process
+/// with little memory has a [lower one](MemoryLimit::follow_process).
 ///
 /// Above it, a client that holds more than an equal share and grows further is disconnected. The total therefore never
 /// exceeds twice the limit: clients above their share cannot grow, and the others hold at most one share each.
@@ -438,13 +439,13 @@ impl Clients {
 
     /// Bytes held for all clients.
     pub fn held(&self) -> usize {
-        self.memory_limit.held.load(Relaxed)
+        self.memory_limit.held().load(Relaxed)
     }
 
     /// Whether clients may accumulate more replies. An eighth of the limit is left for replies in flight, so that those
     /// disconnect nobody.
     pub(crate) fn has_room_to_spare(&self) -> bool {
-        self.held() < self.memory_limit.bytes_max / 8 * 7
+        self.held() < self.memory_limit.bytes_max() / 8 * 7
     }
 
     /// Updates a connection's share of the total from `counted` to `held` bytes. Returns whether the connection must be
@@ -452,12 +453,12 @@ impl Clients {
     pub(crate) fn count_held(&self, counted: &mut usize, held: usize) -> bool {
         let before = core::mem::replace(counted, held);
         if held <= before {
-            self.memory_limit.held.fetch_sub(before - held, Relaxed);
+            self.memory_limit.held().fetch_sub(before - held, Relaxed);
             ClientMemory(self).handle_freed();
             return false;
         }
-        let total = self.memory_limit.held.fetch_add(held - before, Relaxed) + held - before;
-        total > self.memory_limit.bytes_max && held > ClientMemory(self).equal_share()
+        let total = self.memory_limit.held().fetch_add(held - before, Relaxed) + held - before;
+        total > self.memory_limit.bytes_max() && held > ClientMemory(self).equal_share()
     }
 
     /// Every connection, oldest first.

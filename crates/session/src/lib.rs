@@ -93,7 +93,9 @@ pub use replies::room::{ReplyRoom, TOO_MANY_LARGE};
 pub(crate) use session::OUTPUT_BYTES_MAX;
 pub use session::fast_path::{FastCommand, InFlight};
 pub use session::pending_reads::PendingReads;
-pub use session::{BULK_BYTES, Host, Mode, OUTPUT_PAUSE_BYTES, PIPELINE_MAX, RingfortQuery, Session};
+pub use session::{
+    BULK_BYTES, HeldCommands, Host, Mode, OUTPUT_PAUSE_BYTES, PIPELINE_MAX, RingfortQuery, Session,
+};
 pub use standalone::{FinalSave, Persistence, SaveJob, Saves, Standalone, StopMode};
 
 #[cfg(test)]

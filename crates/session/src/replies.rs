@@ -27,6 +27,8 @@ const FIRST_REPLY_BYTES: usize = 1 << 20;
 /// Most unanswered commands of a session that sends writes which return data. A read can be delayed until its reply has
 /// room, but a write cannot. This many replies of 4 MB still fit within what a client may leave unread.
 const RETURNING_WRITES_MAX: usize = 64;
+/// The least size that is expected of such a write's reply, so that a process with little memory has fewer of them in flight.
+const RETURNED_BYTES_MIN: usize = 64 << 10;
 /// Most reply buffers kept for reuse. The next constant is the largest capacity worth keeping, bytes.
 const SPARES_MAX: usize = 64;
 const SPARE_BYTES_MAX: usize = 1 << 10;
@@ -129,6 +131,10 @@ pub(crate) struct ReplyQueue {
     waiting_bytes: usize,
     /// Estimated size of the next reply: a decaying maximum of recent reply sizes.
     large_reply_bytes: usize,
+    /// Limit on the estimated total size of the outstanding replies.
+    expected_bytes_max: usize,
+    /// That limit once the session has sent a write that returns data.
+    returned_bytes_max: usize,
 }
 
 impl Default for ReplyQueue {
@@ -140,6 +146,8 @@ impl Default for ReplyQueue {
             spares: Vec::new(),
             waiting_bytes: 0,
             large_reply_bytes: FIRST_REPLY_BYTES,
+            expected_bytes_max: EXPECTED_BYTES_MAX,
+            returned_bytes_max: EXPECTED_BYTES_MAX,
         }
     }
 }
@@ -166,6 +174,14 @@ pub(crate) fn is_set_with_get(spec: &CommandSpec, args: Args<'_>) -> bool {
 }
 
 impl ReplyQueue {
+    /// Creates a queue whose outstanding replies to writes may have about `returned_bytes_max`, if that is less than usual.
+    pub(crate) fn new(returned_bytes_max: usize) -> Self {
+        Self {
+            returned_bytes_max: returned_bytes_max.clamp(FIRST_REPLY_BYTES, EXPECTED_BYTES_MAX),
+            ..Self::default()
+        }
+    }
+
     /// Whether another command may be handed to the host: the outstanding replies, each at the estimated size, must fit
     /// in [`EXPECTED_BYTES_MAX`]. One command is always allowed.
     ///
@@ -174,7 +190,7 @@ impl ReplyQueue {
     #[inline]
     pub(crate) fn has_room(&self) -> bool {
         let to_come = (self.waiting.len() + 1).saturating_mul(self.large_reply_bytes);
-        self.waiting.is_empty() || self.waiting_bytes + to_come <= EXPECTED_BYTES_MAX
+        self.waiting.is_empty() || self.waiting_bytes + to_come <= self.expected_bytes_max
     }
 
     /// Returns the number of queue entries that have not reached the output, including replies that are ready but wait
@@ -243,13 +259,15 @@ impl ReplyQueue {
     /// however small the earlier replies were.
     #[inline]
     pub(crate) fn expect_data(&mut self) {
-        self.large_reply_bytes = self.large_reply_bytes.max(EXPECTED_BYTES_MAX / RETURNING_WRITES_MAX);
+        self.expected_bytes_max = self.returned_bytes_max;
+        let least_bytes = RETURNED_BYTES_MIN.max(self.expected_bytes_max / RETURNING_WRITES_MAX);
+        self.large_reply_bytes = self.large_reply_bytes.max(least_bytes);
     }
 
     /// Whether the outstanding replies may be large, judging by their commands or by recent replies.
     #[inline]
     pub(crate) fn expects_large(&self) -> bool {
-        self.large_reply_bytes >= EXPECTED_BYTES_MAX / RETURNING_WRITES_MAX
+        self.large_reply_bytes >= self.expected_bytes_max / RETURNING_WRITES_MAX
     }
 
     /// Returns the newest ticket.
@@ -435,7 +453,6 @@ impl ReplyQueue {
     }
 
     /// Total capacity of the buffers, in bytes.
-    #[cfg(test)]
     pub(crate) fn buffer_bytes(&self) -> usize {
         let spares: usize = self.spares.iter().map(Vec::capacity).sum();
         self.output.buffer_bytes() + self.waiting.capacity() * size_of::<Waiting>() + spares
@@ -484,14 +501,16 @@ mod tests {
 
     #[test]
     fn few_writes_that_return_data_are_in_flight_however_small_earlier_replies_were() {
-        let in_flight = |command: Command| {
-            let mut queue = ReplyQueue { large_reply_bytes: 1, ..ReplyQueue::default() };
+        let in_flight = |command: Command, returned_bytes_max| {
+            let mut queue = ReplyQueue { large_reply_bytes: 1, ..ReplyQueue::new(returned_bytes_max) };
             while queue.has_room() && queue.unanswered() < 1000 {
                 queue.expect_one(CommandInfo { spec: command.spec(), ..asked() });
             }
             queue.unanswered()
         };
-        assert_eq!([Command::Incr, Command::GetEx, Command::EvalSha].map(in_flight), [1000, 64, 64]);
+        let commands = [Command::Incr, Command::GetEx, Command::EvalSha];
+        assert_eq!(commands.map(|command| in_flight(command, usize::MAX)), [1000, 64, 64]);
+        assert_eq!(commands.map(|command| in_flight(command, 0)), [1000, 16, 16], "memory is small");
     }
 
     #[test]

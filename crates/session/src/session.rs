@@ -22,14 +22,16 @@ pub(crate) mod fast_path;
 mod flush;
 mod host;
 pub(crate) mod hub_ops;
+mod input;
 pub(crate) mod lease;
 pub(crate) mod pending_reads;
 mod redirection;
 
 pub use host::{Host, RingfortQuery};
+pub use input::HeldCommands;
 
 use crate::batch::{Batch, Joined};
-use crate::clients::{Address, ConnectionPermit, HELD_STEP, Held, WorkerClients};
+use crate::clients::{Address, ClientMemory, ConnectionPermit, HELD_STEP, Held, WorkerClients};
 use crate::commands::cluster_wide::AwaitedQuery;
 use crate::commands::memory::MemoryStats;
 use crate::commands::script;
@@ -179,6 +181,7 @@ pub struct Session {
     pub(crate) start: usize,
     /// Offset in `input` of the command that the host got last.
     pub(crate) last_start: usize,
+    input_marks: input::InputMarks,
     pub(crate) decoder: CommandDecoder,
     pub(crate) allowance: Allowance,
     pub(crate) flow: Flow,
@@ -243,12 +246,14 @@ pub struct Session {
 impl Session {
     /// Creates the session of a newly accepted connection. `clients` is the state that it shares with other sessions.
     pub fn new(mode: Mode, permit: ConnectionPermit, address: &Address, clients: WorkerClients) -> Self {
+        let replies = ReplyQueue::new(ClientMemory(clients.all()).returned_bytes_max());
         Self {
             mode,
             connection: Connection::new(mode, permit, address, clients),
             input: Vec::new(),
             start: 0,
             last_start: 0,
+            input_marks: Default::default(),
             decoder: Allowance::Unauthenticated.decoder(),
             allowance: Allowance::Unauthenticated,
             flow: Flow::Moving,
@@ -275,7 +280,7 @@ impl Session {
             counted: 0,
             pipeline_max: PIPELINE_MAX,
             buffers: Buffers::Freed,
-            replies: ReplyQueue::default(),
+            replies,
             recent_args: RecentArgs::default(),
             pending: BTreeMap::new(),
             due: None,
@@ -341,6 +346,7 @@ impl Session {
         self.buffers = Buffers::Used;
         self.connection.clients.stats().received(bytes.len());
         self.notice_input(bytes.len());
+        self.input_marks.received += bytes.len();
         self.input.extend_from_slice(bytes);
         self.is_starved = false;
         self.count_held();
@@ -382,8 +388,8 @@ impl Session {
     /// Adds this session's memory to the total of all clients, in steps of [`HELD_STEP`] so that small commands touch
     /// no shared state. A session that takes the total over its limit is disconnected and its buffers are dropped.
     pub(crate) fn count_held(&mut self) {
-        let queued = self.multi.as_ref().map_or(0, |multi| multi.held_bytes);
-        let commands = self.input.len() - self.start + queued + self.executing_bytes + self.watched.bytes;
+        let commands =
+            self.input.len() - self.start + self.queued_bytes() + self.executing_bytes + self.watched.bytes;
         let divided = self.divided.as_ref().map_or(0, |divided| divided.held_bytes());
         let held =
             commands + divided + self.batch.held_bytes() + self.replies.held_bytes() + self.room.host_bytes;
@@ -488,9 +494,11 @@ impl Session {
     }
 
     /// Total capacity of the session's buffers, in bytes.
-    #[cfg(test)]
     fn buffer_bytes(&self) -> usize {
-        self.input.capacity() + self.replies.buffer_bytes() + self.recent_args.buffer_bytes()
+        self.input.capacity()
+            + self.batch.buffer_bytes()
+            + self.replies.buffer_bytes()
+            + self.recent_args.buffer_bytes()
     }
 
     /// Drops the decoded input and moves the rest to the front of the buffer.
@@ -498,8 +506,10 @@ impl Session {
         if self.start == self.input.len() {
             self.input.clear();
             self.input.shrink_to(INPUT_KEPT_BYTES);
-        } else {
+        } else if self.start != 0 {
             self.input.drain(..self.start);
+            // No limit counts the spare capacity, and a client that keeps writing would keep that of its largest command.
+            self.input.shrink_to(2 * (self.input.len() + INPUT_KEPT_BYTES));
         }
         self.start = 0;
     }
@@ -561,6 +571,14 @@ impl Session {
         self.room.stalled_checks = 0;
         self.end_batch();
         self.update_held();
+        // No limit counts the spare capacity, which thousands of busy clients would never give up.
+        if ClientMemory(self.connection.clients.all())
+            .kept_bytes_max()
+            .is_some_and(|most| self.buffer_bytes() > most)
+        {
+            self.buffers = Buffers::Idle;
+            self.free_buffers();
+        }
     }
 
     /// Whether the host should close the connection now. Either the last reply is sent, or the client was disconnected,

@@ -71,6 +71,10 @@ impl Proxy {
         }
     }
 
+    pub(crate) fn client_session(&mut self, id: ClientId) -> Option<&mut Session> {
+        self.clients.get_mut(id.0).map(|client| &mut client.session)
+    }
+
     /// Whether the client's socket should be read now.
     pub(crate) fn client_wants_input(&self, id: ClientId) -> bool {
         self.clients.get(id.0).is_some_and(|client| match client.is_blocked || client.is_held {

@@ -5,6 +5,7 @@ use super::worker::Worker;
 use crate::{ClientId, Proxy};
 use ringfort_net::sockets::Sessions;
 use ringfort_net::stream::ClientStream;
+use ringfort_session::Session;
 use ringfort_session::clients::Address;
 
 impl Worker {
@@ -28,6 +29,10 @@ impl Sessions for Proxy {
     const WRITE_BYTES: usize = 64 << 10;
 
     fn now() {}
+
+    fn session(&mut self, client: u64) -> Option<&mut Session> {
+        self.client_session(ClientId(client))
+    }
 
     fn wants_input(&mut self, client: u64) -> bool {
         self.client_wants_input(ClientId(client))

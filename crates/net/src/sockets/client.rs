@@ -12,13 +12,16 @@ use tokio::sync::Notify;
 /// The I/O state of one client connection.
 ///
 /// # Invariants
-/// - An open client is in the ready queue, or its `ready_waker` is registered with its socket, or it is parked.
+/// - An open client is in the ready queue, or its `ready_waker` is registered with its socket, or it is parked,
+///   or it waits for the [intake](super::intake).
 /// - Between turns, a client has a task if it has output or is to be closed.
 pub(super) struct Client {
     pub(super) id: u64,
     pub(super) stream: ClientStream,
     /// Whether the output is copied into a batch that has not been sent yet. It must not be copied twice.
     pub(super) is_in_batch: Cell<bool>,
+    /// Whether the [intake](super::intake) lists the client among those that may hold commands.
+    pub(super) is_holder: Cell<bool>,
     /// Adds this client to the ready queue.
     ready_waker: Waker,
     /// Whether the socket is ignored until the core wants input again.
@@ -41,6 +44,7 @@ impl Client {
             id,
             stream,
             is_in_batch: Cell::new(false),
+            is_holder: Cell::new(false),
             ready_waker,
             is_parked: Cell::new(false),
             is_ending: Cell::new(false),

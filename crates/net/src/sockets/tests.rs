@@ -33,6 +33,10 @@ impl Sessions for Echo {
 
     fn now() {}
 
+    fn session(&mut self, _: u64) -> Option<&mut Session> {
+        None
+    }
+
     fn wants_input(&mut self, client: u64) -> bool {
         matches!(self.of(client), (output, false) if output.len() < PAUSE_BYTES)
     }

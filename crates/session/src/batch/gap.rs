@@ -62,7 +62,7 @@ impl Gap {
         self.error.take_if(|_| bytes <= self.later_bytes);
         let (Some(error), Some(spec)) = (&self.error, dispatch.executes()) else { return dispatch };
         // A session that still has commands may not have been reading.
-        self.unread_us = self.unread_us.map(|_| now_us);
+        self.unread_us = self.unread_us.map(|us| us.max(now_us));
         match multi {
             None if spec.is_write || is_publication(spec) => Dispatch::Fails(spec, error.to_string()),
             Some(multi)
@@ -76,7 +76,7 @@ impl Gap {
     }
 
     fn may_have_unread(&self, now_us: u64) -> bool {
-        self.unread_us.is_some_and(|us| now_us < us + BACKLOG_DELAY_US)
+        self.unread_us.is_some_and(|us| now_us < us.saturating_add(BACKLOG_DELAY_US))
     }
 
     #[cold]
@@ -120,6 +120,11 @@ impl Session {
         gap.unread_us = (bytes >= full_bytes).then(|| clients.now_us());
     }
 
+    /// Records that the host leaves input in the socket for now, although the session wants it.
+    pub fn leave_input_unread(&mut self) {
+        self.batch.gap.unread_us = Some(u64::MAX);
+    }
+
     /// Stops the writes behind the command with this ticket, if that is a write which is about to fail with `error`.
     #[cold]
     pub(crate) fn notice_error(&mut self, ticket: Ticket, error: &[u8]) {
@@ -161,7 +166,7 @@ impl Session {
             error: Some(error.into()),
             later_bytes: 0,
             backlog_bytes: if has_backlog { BACKLOG_BYTES_MAX } else { 0 },
-            unread_us: has_backlog.then_some(now_us),
+            unread_us: has_backlog.then(|| self.batch.gap.unread_us.unwrap_or(0).max(now_us)),
         };
         Some(refusal)
     }

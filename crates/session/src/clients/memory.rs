@@ -1,6 +1,6 @@
 //! Slows clients down before the memory of all clients reaches the limit at which some are disconnected.
 //!
-//! | part of [`CLIENTS_BYTES_MAX`](super::CLIENTS_BYTES_MAX) in use | what happens |
+//! | part of the [limit](MemoryLimit) in use | what happens |
 //! | --- | --- |
 //! | 1/2 | Memory is *short*. A client with large replies gets one at a time, and joining one takes a [`ReplyPermit`]. |
 //! | 7/8 | The commands of a client that writes without reading wait. |
@@ -18,6 +18,17 @@ use std::sync::Arc;
 pub const SMALL_REPLY_BYTES: usize = 16 << 10;
 /// The limit divided by this is the room for the largest reply, 64 MiB.
 const LARGEST_REPLIES: usize = 16;
+/// A process spares at most its memory divided by this for its clients.
+const SPARE_RATIO_MIN: usize = 4;
+/// It spares its memory divided by this even if the data leaves nothing.
+const SPARE_RATIO_MAX: usize = 16;
+/// The commands that are being executed may have the spare memory divided by this. On its way to the logs of all replicas, a
+/// write is copied up to ten times.
+const EXECUTING_RATIO: usize = 16;
+/// One command may have the spare memory divided by this.
+const COMMAND_RATIO: usize = 4;
+/// The most capacity that a session keeps in its buffers between two commands.
+const KEPT_BYTES_MAX: usize = 512 << 10;
 /// Longest that large replies wait while memory stays nearly full, µs. Clients that read nothing are gone by then. What
 /// remains, such as incomplete commands, may never be freed.
 const FULL_WAIT_US: u64 = 8_000_000;
@@ -26,15 +37,39 @@ const PLACE_KEPT_US: u64 = 200_000;
 
 /// The limit on the memory of all clients of a process. Its clones count towards the same total.
 #[derive(Debug, Clone)]
-pub struct MemoryLimit {
-    pub(super) held: Arc<AtomicUsize>,
-    pub(super) bytes_max: usize,
+pub struct MemoryLimit(Arc<Books>);
+
+#[derive(Debug)]
+struct Books {
+    held: AtomicUsize,
+    /// The limit while the process has plenty of memory.
+    bytes_max: usize,
+    /// What the process can spare for its clients now.
+    spare_bytes: AtomicUsize,
 }
 
 impl MemoryLimit {
     /// Creates a limit above which clients are disconnected.
     pub fn new(bytes_max: usize) -> Self {
-        Self { held: Arc::default(), bytes_max }
+        Self(Arc::new(Books { held: 0.into(), bytes_max, spare_bytes: usize::MAX.into() }))
+    }
+
+    /// Adapts the limit to a process that may use `memory_bytes`, and does use `resident_bytes`.
+    pub fn follow_process(&self, memory_bytes: u64, resident_bytes: u64) {
+        let [memory, resident] =
+            [memory_bytes, resident_bytes].map(|n| usize::try_from(n).unwrap_or(usize::MAX));
+        // Clients may hold twice the limit, so they get only half of what is free.
+        let spare = self.held().load(Relaxed) + memory.saturating_sub(resident) / 2;
+        self.0.spare_bytes.store(spare.clamp(memory / SPARE_RATIO_MAX, memory / SPARE_RATIO_MIN), Relaxed);
+    }
+
+    pub(super) fn held(&self) -> &AtomicUsize {
+        &self.0.held
+    }
+
+    #[inline]
+    pub(super) fn bytes_max(&self) -> usize {
+        self.0.bytes_max.min(self.0.spare_bytes.load(Relaxed))
     }
 }
 
@@ -63,7 +98,7 @@ impl ClientMemory<'_> {
     /// Whether half of the limit is in use.
     #[inline]
     pub fn is_short(self) -> bool {
-        self.0.held() >= self.0.memory_limit.bytes_max / 2
+        self.0.held() >= self.0.memory_limit.bytes_max() / 2
     }
 
     /// Whether the largest reply would exceed the limit.
@@ -84,7 +119,7 @@ impl ClientMemory<'_> {
     #[inline]
     pub fn read_room(self, client: (usize, u64), ticket: Ticket, now_us: u64) -> usize {
         // No client is limited below a quarter, so the lock is usually not needed.
-        let must_wait = self.0.held() >= self.0.memory_limit.bytes_max / 4
+        let must_wait = self.0.held() >= self.0.memory_limit.bytes_max() / 4
             && (self.delays_large_replies(now_us)
                 || self.0.memory.limited.lock().get(&client).is_some_and(|free| *free != Some(ticket)));
         if must_wait { SMALL_REPLY_BYTES } else { usize::MAX }
@@ -101,7 +136,29 @@ impl ClientMemory<'_> {
 
     /// The limit divided among the open connections, bytes.
     pub(crate) fn equal_share(self) -> usize {
-        self.0.memory_limit.bytes_max / usize::try_from(self.0.open()).unwrap_or(usize::MAX).max(1)
+        self.0.memory_limit.bytes_max() / usize::try_from(self.0.open()).unwrap_or(usize::MAX).max(1)
+    }
+
+    /// The bytes of commands in execution at which a worker lets further ones wait in their sockets.
+    pub(crate) fn executing_bytes_max(self) -> usize {
+        self.0.memory_limit.0.spare_bytes.load(Relaxed) / EXECUTING_RATIO / self.0.workers.len()
+    }
+
+    /// The bytes that the replies to one client's unanswered writes may have.
+    pub(crate) fn returned_bytes_max(self) -> usize {
+        self.0.memory_limit.0.spare_bytes.load(Relaxed) / EXECUTING_RATIO
+    }
+
+    /// The capacity that an idle client may keep in its buffers; `None` if there is memory for all that any client keeps.
+    #[inline]
+    pub(crate) fn kept_bytes_max(self) -> Option<usize> {
+        let (spare, open) = (self.0.memory_limit.0.spare_bytes.load(Relaxed) / 2, self.0.open() as usize);
+        (open * KEPT_BYTES_MAX > spare).then(|| SMALL_REPLY_BYTES.max(spare / open))
+    }
+
+    /// The size of the largest command or transaction for whose copies there is memory now.
+    pub(crate) fn command_bytes_max(self) -> usize {
+        self.0.memory_limit.0.spare_bytes.load(Relaxed) / COMMAND_RATIO
     }
 
     /// Lets the next wait for memory start afresh, if memory is no longer nearly full.
@@ -113,8 +170,8 @@ impl ClientMemory<'_> {
 
     /// How many replies of the largest size fit below the limit.
     fn free_replies(self) -> usize {
-        self.0.memory_limit.bytes_max.saturating_sub(self.0.held())
-            / (self.0.memory_limit.bytes_max / LARGEST_REPLIES).max(1)
+        self.0.memory_limit.bytes_max().saturating_sub(self.0.held())
+            / (self.0.memory_limit.bytes_max() / LARGEST_REPLIES).max(1)
     }
 }
 

@@ -105,7 +105,6 @@ impl Output {
     }
 
     /// Total capacity of the buffers, in bytes.
-    #[cfg(test)]
     pub(crate) fn buffer_bytes(&self) -> usize {
         let written = self.parts.iter().map(|part| match part {
             Part::Written(bytes) => bytes.capacity(),

@@ -141,7 +141,6 @@ impl RecentArgs {
     }
 
     /// Capacity of the buffer, in bytes.
-    #[cfg(test)]
     pub(crate) fn buffer_bytes(&self) -> usize {
         self.bytes.capacity()
     }

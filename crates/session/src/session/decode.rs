@@ -171,6 +171,9 @@ impl Session {
                 self.divide(start);
                 continue;
             }
+            if self.refuse_if_too_large(start) {
+                continue;
+            }
             // An empty command, such as a blank line, gets no reply.
             if !self.decoder.args().is_empty()
                 && let Some(next) = self.dispatch(start, host)

@@ -6,6 +6,7 @@ use crate::clock::{Clock as _, Now, SystemClock};
 use crate::failpoint::{self, Point};
 use ringfort_net::sockets::Sessions;
 use ringfort_net::stream::{ClientSocket, ClientStream};
+use ringfort_session::Session;
 use ringfort_session::clients::{Address, ConnectionPermit};
 use std::io;
 
@@ -43,6 +44,10 @@ impl Sessions for Core {
 
     fn write(stream: &ClientStream, bytes: &[u8]) -> io::Result<usize> {
         failpoint::torn(Point::ClientReplyTorn, bytes, |bytes| stream.try_write(bytes))
+    }
+
+    fn session(&mut self, client: u64) -> Option<&mut Session> {
+        self.client_session(client)
     }
 
     fn wants_input(&mut self, client: u64) -> bool {

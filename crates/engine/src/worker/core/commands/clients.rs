@@ -428,6 +428,10 @@ impl Core {
         self.cx.ports.clients.get(client).is_some_and(|state| state.session.is_blocked())
     }
 
+    pub(crate) fn client_session(&mut self, client: u64) -> Option<&mut Session> {
+        self.cx.ports.clients.get_mut(client).map(|state| &mut state.session)
+    }
+
     /// Whether the client's socket should be read.
     pub(crate) fn client_wants_input(&mut self, client: u64) -> bool {
         self.cx.ports.clients.get_mut(client).is_some_and(|state| match state.scheduled_at {
