@@ -2,15 +2,21 @@
 //!
 //! mimalloc copies a block in order to grow it, where `mremap` only moves its pages. For the tables of a large script, that
 //! copy would stop a worker for longer than an election timeout (`scripts/checks/hostile`).
+//!
+//! mimalloc also keeps a free block resident until all others of its page are free, and its pages of large blocks have 4 MiB.
+//! Buffers of all sizes thus keep some tens of megabytes for each thread. So while memory is tight, a large block gives its
+//! memory back when it is freed, although its next user then pays for a page fault in each 4 KiB.
 #![expect(unsafe_code, reason = "an allocator cannot be written without it")]
 
 use mimalloc::MiMalloc;
-use rustix::mm::{MapFlags, MremapFlags, ProtFlags, mmap_anonymous, mremap, munmap};
+use rustix::mm::{Advice, MapFlags, MremapFlags, ProtFlags, madvise, mmap_anonymous, mremap, munmap};
 use std::alloc::{GlobalAlloc, Layout};
 use std::ptr::null_mut;
 
 /// The size from which a block has its own mapping.
 const HUGE_BYTES: usize = 32 << 20;
+/// The size from which mimalloc puts blocks into pages of 4 MiB, or into one of their own.
+const LARGE_BYTES: usize = (80 << 10) + 1;
 /// The alignment that every mapping has.
 const PAGE_BYTES_MIN: usize = 4096;
 
@@ -18,6 +24,25 @@ pub(crate) struct Allocator;
 
 fn is_huge(layout: Layout) -> bool {
     HUGE_BYTES <= layout.size() && layout.align() <= PAGE_BYTES_MIN
+}
+
+/// Whether a block of mimalloc must be [released](release) before it is freed.
+fn is_released(layout: Layout) -> bool {
+    LARGE_BYTES <= layout.size() && ringfort::memory::is_tight()
+}
+
+/// Returns the whole pages of a block to the system.
+///
+/// # Safety
+/// The caller owns the block, and no longer needs its content.
+#[cold]
+unsafe fn release(block: *mut u8, bytes: usize) {
+    let page_bytes = page_size::get();
+    let start = block.align_offset(page_bytes).min(bytes);
+    // SAFETY: The range lies within the block. The call is only a hint, so it may fail.
+    let _ = unsafe {
+        madvise(block.add(start).cast(), (bytes - start) / page_bytes * page_bytes, Advice::LinuxDontNeed)
+    };
 }
 
 /// Returns zeroed memory, or null.
@@ -44,9 +69,15 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         // SAFETY: The caller gives the block up, and it goes back to where it came from.
         unsafe {
-            match is_huge(layout) {
-                true => _ = munmap(block.cast(), layout.size()),
-                false => MiMalloc.dealloc(block, layout),
+            if layout.size() < LARGE_BYTES {
+                MiMalloc.dealloc(block, layout);
+            } else if is_huge(layout) {
+                _ = munmap(block.cast(), layout.size());
+            } else {
+                if is_released(layout) {
+                    release(block, layout.size());
+                }
+                MiMalloc.dealloc(block, layout);
             }
         }
     }
@@ -57,7 +88,7 @@ unsafe impl GlobalAlloc for Allocator {
         unsafe {
             let new = Layout::from_size_align_unchecked(size, old.align());
             match (is_huge(old), is_huge(new)) {
-                (false, false) => MiMalloc.realloc(block, old, size),
+                (false, false) if !is_released(old) => MiMalloc.realloc(block, old, size),
                 (true, true) => {
                     mremap(block.cast(), old.size(), size, MremapFlags::MAYMOVE).unwrap_or_default().cast()
                 }

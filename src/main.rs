@@ -2,7 +2,6 @@
 
 #[cfg(target_os = "linux")]
 mod allocator;
-mod purge;
 
 use std::env;
 use std::os::unix::process::CommandExt as _;
@@ -33,7 +32,7 @@ fn main() -> ExitCode {
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     fit_small_address_space();
     ringfort_lua::abort_on_other_panics();
-    purge::start();
+    ringfort::memory::start_purging();
     run(Cli::of_process())
 }
 

@@ -8,8 +8,12 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_cluster::config::{Config, StartKeys};
+use ringfort_cluster::memory::{LOOPBACK_MACHINE, machine_id};
+use ringfort_net::process::{MemoryScope, machine_memory, memory_scope};
 use ringfort_proxy::server::{self, ExpectedCluster, MapSource, ProxyOptions, TlsOptions};
+use ringfort_session::clients::MemoryLimit;
 use ringfort_toolkit::process;
+use ringfort_wire::map::PROXY_RATIO;
 
 use crate::page;
 
@@ -83,6 +87,21 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         page: Some(page),
         ..options
     };
+    watch_memory(&config, options.memory_limit.clone()).context("cannot start a thread")?;
     let stop = server::run(options).with_context(|| format!("the proxy of {}", args.config.display()))?;
     Ok(stop.result()?)
+}
+
+/// Lets the buffers of the proxy's clients follow its memory. Beside nodes, it has only what they leave.
+fn watch_memory(config: &Config, clients: MemoryLimit) -> std::io::Result<()> {
+    let Some(mut bytes) = machine_memory() else { return Ok(()) };
+    let has_local_nodes =
+        config.nodes.iter().any(|node| machine_id(&node.advertised_peer(), None) == LOOPBACK_MACHINE);
+    if has_local_nodes && memory_scope() != MemoryScope::Process {
+        bytes /= PROXY_RATIO;
+    }
+    crate::memory::watch(
+        Box::new(move || bytes),
+        Box::new(move |sample| clients.follow_process(sample.limit, sample.resident)),
+    )
 }

@@ -8,12 +8,15 @@ const BUFFER_BYTES: u64 = 32 << 20;
 /// The memory of one replica besides its data. A node with 1,024 of them takes about 75 MiB more than one with 16.
 const REPLICA_BYTES: u64 = 76 << 10;
 
+/// The id of the machine of the nodes on loopback.
+pub const LOOPBACK_MACHINE: u32 = 0;
+
 /// The id of the machine of a node with the address `peer`. `kernel` is the boot id, unless the node's container has a memory
 /// limit: containers without one have addresses of their own, and still share the machine.
 pub fn machine_id(peer: &str, kernel: Option<&str>) -> u32 {
     let host = peer.rsplit_once(':').map_or(peer, |(host, _)| host).trim_matches(['[', ']']);
     if host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback()) {
-        return 0;
+        return LOOPBACK_MACHINE;
     }
     twox_hash::XxHash3_64::oneshot(kernel.unwrap_or(host).as_bytes()) as u32
 }

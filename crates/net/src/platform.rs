@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 pub(crate) use filters::{cut, each_socket};
-pub(crate) use memory::{has_memory_limit, machine_memory};
+pub(crate) use memory::{anonymous_bytes, machine_memory, memory_scope};
 
 /// Time between two probes of a peer's machine.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);

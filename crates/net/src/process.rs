@@ -13,7 +13,23 @@ pub fn machine_memory() -> Option<u64> {
     crate::platform::machine_memory()
 }
 
-/// Whether [`machine_memory`] is the limit of a cgroup.
-pub fn has_memory_limit() -> bool {
-    crate::platform::has_memory_limit()
+/// Who shares the [`machine_memory`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MemoryScope {
+    /// All processes of the machine: no cgroup has a lower limit.
+    Machine,
+    /// The processes of a cgroup.
+    Container,
+    /// Nobody: this process is alone in the cgroup that has the limit.
+    Process,
+}
+
+/// Finds out who shares the [`machine_memory`].
+pub fn memory_scope() -> MemoryScope {
+    crate::platform::memory_scope()
+}
+
+/// The resident memory of this process without the pages of files: what counts when the kernel runs out of memory.
+pub fn anonymous_bytes() -> u64 {
+    crate::platform::anonymous_bytes()
 }

@@ -92,6 +92,12 @@ pub fn even(map: &ClusterMap) -> BTreeMap<NodeId, u64> {
     capped(map, |held| equal_shares(map, held.len()))
 }
 
+/// The [resident memory](ClusterMap::memory_of) that each node with partitions may use. Empty unless that is known of all.
+pub fn memories(map: &ClusterMap) -> BTreeMap<NodeId, u64> {
+    let memory = |node: &NodeId| Some((node.clone(), map.memory_of(node)?.clamp(1, BYTES_MAX)));
+    partitions_by_node(map).into_keys().map(memory).collect::<Option<_>>().unwrap_or_default()
+}
+
 /// Gives each node the `budget` for its partitions, up to its ceiling.
 fn capped(map: &ClusterMap, budget: impl Fn(&[usize]) -> u64) -> BTreeMap<NodeId, u64> {
     if share_bytes(map) == 0 {

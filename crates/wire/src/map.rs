@@ -21,7 +21,7 @@ pub use access::ACCESS_SETTINGS;
 pub use durability::{DurabilityChange, DurabilityStep};
 pub use leaders::LeaderPreference;
 pub use leases::{LeaseRequest, LeaseStep, NodeLeases, TokenRange};
-pub use sizing::{Machine, Sizing};
+pub use sizing::{Machine, PROXY_RATIO, Sizing};
 pub use worker_ports::WorkerPorts;
 
 use crate::GroupId;

@@ -164,6 +164,10 @@ pub(super) async fn open(
     spawn_local(Rc::clone(&control).keep_seen_folders());
     spawn_local(keep_ballast(Rc::clone(&control)));
     spawn_local(crate::node::refusals::watch(Arc::clone(&control.metrics)));
+    let memory_bytes = ringfort_net::process::machine_memory();
+    shared.clients.set_machine_memory(memory_bytes);
+    shared.memory_bytes.store(memory_bytes.unwrap_or(0), Ordering::Relaxed);
+    crate::node::memory::watch_resident(&shared).context("cannot start a thread")?;
     spawn_local(sample_process_usage(Arc::clone(&shared)));
     spawn_local(Arc::clone(&control.metrics).record_history());
     Ok((
@@ -189,9 +193,6 @@ async fn keep_ballast(control: Rc<Control>) {
 /// Periodically samples the uptime and resource usage that INFO reports.
 async fn sample_process_usage(shared: Arc<Shared>) {
     let started = SystemClock.now();
-    let memory_bytes = ringfort_net::process::machine_memory();
-    shared.clients.set_machine_memory(memory_bytes);
-    shared.memory_bytes.store(memory_bytes.unwrap_or(0), Ordering::Relaxed);
     loop {
         let now = SystemClock.now();
         shared.uptime_s.store((now.boot_us - started.boot_us) / 1_000_000, Ordering::Relaxed);

@@ -1,9 +1,10 @@
 //! Starts the workers' threads, and reports how they end.
 
 use crate::node::control::Control;
-use crate::node::random;
+use crate::node::{memory, random};
 use ringfort_engine::failpoint;
 use ringfort_engine::log::{LogError, LogOptions, SEGMENT_BYTES_DEFAULT};
+use ringfort_engine::shard::limits::Limits;
 use ringfort_engine::worker::WorkerOptions;
 use ringfort_engine::worker::core::{COMPACT_BYTES_MIN, DISK_FREE_MIN};
 use ringfort_engine::worker::shell::{self, Inbox, ShellOptions};
@@ -37,6 +38,7 @@ impl Workers {
         let count = usize::from(shared.workers);
         let (ready, mut readies) = mpsc::channel::<()>(count);
         let (end, mut ended) = mpsc::channel::<Ended>(count);
+        let limits = Limits::within(memory::own_memory(shared, Some(&map)) / u64::from(shared.workers));
         let map = Arc::new(map);
         let bytes = |on_disk: u64| if shared.has_disk { on_disk } else { MEMORY_LOG_BYTES };
         let segment_bytes = failpoint::limit("segment_bytes", bytes(SEGMENT_BYTES_DEFAULT));
@@ -54,7 +56,7 @@ impl Workers {
                     seed: random()? as u64,
                     compact_bytes_min: failpoint::limit("compact_bytes_min", bytes(COMPACT_BYTES_MIN)),
                     disk_free_min: DISK_FREE_MIN,
-                    limits: ringfort_engine::shard::limits::Limits::default(),
+                    limits,
                 },
                 folder: control.folder.worker_path(worker),
                 map: Arc::clone(&map),

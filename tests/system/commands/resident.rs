@@ -2,7 +2,7 @@
 
 use crate::support::client::{Client, encode};
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::wait::eventually;
+use crate::support::wait::{contains, eventually};
 
 const MIB: usize = 1 << 20;
 
@@ -69,6 +69,81 @@ fn memory_stays_near_the_limit_while_values_grow() {
         }
     }
     wait_for_at_most(&mut cluster, empty + LIMIT * 3 / 2 + 16 * MIB);
+}
+
+#[test]
+fn memory_returns_although_some_long_strings_and_large_collections_stay() {
+    let mut cluster = Cluster::one_node();
+    let mut client = cluster.client();
+    let empty = cluster.node(0).anonymous_rss();
+    call_each(&mut client, "SET", 0..320, &[&vec![b'v'; 150_000]]);
+    call_each(&mut client, "HSET", 320..16_000, &[b"field", &[b'v'; 2500]]);
+    call_each(&mut client, "DEL", (0..16_000).filter(|key| key % 16 != 0), &[]);
+    wait_for_at_most(&mut cluster, empty + 32 * MIB);
+    assert_eq!(client.call("DBSIZE"), ":1000\r\n");
+}
+
+/// The memory of a node whose key `memory` is 128 MiB.
+const NODE_BYTES: usize = 256 * MIB;
+
+/// Starts a node that has [`NODE_BYTES`], and its proxy port.
+fn small_node(policy: &str) -> Cluster {
+    let mut cluster = Cluster::prepare(Options { maxmemory: 0, ..Options::one_node() });
+    cluster.write_config(cluster.config_text().replace("[[node]]\n", "[[node]]\nmemory = '128mb'\n"));
+    cluster.start_all();
+    cluster.wait_until_serving();
+    assert_eq!(cluster.client().call(&format!("CONFIG SET maxmemory-policy {policy}")), "+OK\r\n");
+    cluster
+}
+
+/// Lets 40 clients at once write 300 MB in pipelines, and returns how many writes were refused.
+fn write_too_much(cluster: &Cluster) -> usize {
+    let write = |(number, mut client): (usize, Client)| {
+        let value = vec![b'v'; [20_000, 500_000][number % 2]];
+        let keys: Vec<_> = (0..7_500_000 / value.len()).map(|key| format!("{number}:{key}")).collect();
+        let mut refused = 0;
+        for keys in keys.chunks(1_500_000 / value.len()) {
+            let commands: Vec<_> = keys.iter().map(|key| encode(&[b"SET", key.as_bytes(), &value])).collect();
+            client.send(&commands.concat()).expect("sent");
+            for reply in keys.iter().map(|_| client.reply()) {
+                assert!(reply == "+OK\r\n" || reply.starts_with("-OOM"), "{reply}");
+                refused += usize::from(reply != "+OK\r\n");
+            }
+        }
+        refused
+    };
+    std::thread::scope(|scope| {
+        let clients = (0..40).map(|_| Client::connect(cluster.addresses[0].proxy)).enumerate();
+        let writers: Vec<_> = clients.map(|client| scope.spawn(move || write(client))).collect();
+        writers.into_iter().map(|writer| writer.join().expect("it is answered")).sum()
+    })
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_node_without_maxmemory_stays_within_its_memory_under_many_writers() {
+    for (policy, is_refusing) in [("noeviction", true), ("allkeys-lru", false)] {
+        let mut cluster = small_node(policy);
+        // The program's own pages belong to its file, and do not count.
+        let of_files = cluster.node(0).peak_rss() - cluster.node(0).anonymous_rss();
+        assert_eq!(write_too_much(&cluster) != 0, is_refusing, "{policy}");
+        let peak = cluster.node(0).peak_rss() - of_files;
+        assert!(peak <= NODE_BYTES, "{policy}: {} MiB", peak / MIB);
+        assert_eq!(cluster.client().call("FLUSHALL"), "+OK\r\n");
+        eventually("room after the flush", START, || contains(cluster.client().call("SET key value"), "+OK"));
+    }
+}
+
+#[test]
+fn a_command_whose_copies_would_not_fit_is_refused() {
+    let cluster = small_node("noeviction");
+    let mut client = Client::connect(cluster.addresses[0].proxy);
+    let mut set = |mib: usize| {
+        client.send(&encode(&[b"SET", b"key", &vec![b'v'; mib * MIB]])).expect("sent");
+        client.reply()
+    };
+    eventually("a refusal", START, || contains(set(20), "-OOM this server has memory for a command"));
+    assert_eq!(set(2), "+OK\r\n");
 }
 
 #[test]

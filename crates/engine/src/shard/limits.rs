@@ -1,7 +1,7 @@
 //! Limits on a replica's queues and work in flight. Replicas need not agree on them, since none affects replicated
 //! state.
 //!
-//! A real process uses the defaults. The simulator derives smaller ones from its seed, so that rare cases (a full
+//! A real process uses the defaults, or less if its memory is small. The simulator derives smaller ones from its seed, so that rare cases (a full
 //! queue, entries that are no longer cached, a snapshot in many pieces) happen all the time.
 
 use super::raft;
@@ -15,7 +15,8 @@ pub struct Limits {
     pub inflight_entries: usize,
     /// Size at which queued writes are split into several entries. A single write may be larger.
     pub entry_bytes: usize,
-    /// Most bytes of writes that may wait to be proposed. Further writes are answered `Busy`.
+    /// Most bytes of writes that may wait to be proposed. Further writes are answered `Busy`. A link to a peer
+    /// that does not read holds as many bytes of messages.
     pub queue_bytes: usize,
     /// Most entries by which a transferee may lag.
     pub behind: u64,
@@ -67,6 +68,18 @@ impl Limits {
         large_reply_bytes: 64 << 10,
         parts_ahead: 3,
     };
+
+    /// The limits of a worker that has `memory_bytes` for its data and all else. From 2 GiB on, they are the usual ones.
+    pub fn within(memory_bytes: u64) -> Self {
+        let memory = memory_bytes.clamp(128 << 20, 2 << 30) as usize;
+        let scaled = |usual: usize| usual / 2048 * (memory >> 20);
+        Self {
+            queue_bytes: scaled(Self::USUAL.queue_bytes),
+            cache_bytes: scaled(Self::USUAL.cache_bytes),
+            reply_room_bytes: scaled(Self::USUAL.reply_room_bytes),
+            ..Self::USUAL
+        }
+    }
 }
 
 impl Default for Limits {

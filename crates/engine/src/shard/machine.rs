@@ -824,6 +824,16 @@ impl PartitionMachine {
     pub(crate) fn reclaim(&mut self, steps: usize) -> bool {
         self.store.reclaim(steps)
     }
+
+    /// See [`Store::start_relocation`].
+    pub(crate) fn start_relocation(&mut self) {
+        self.store.start_relocation();
+    }
+
+    /// An empty state of the same slots.
+    pub(crate) fn emptied(&self) -> Self {
+        Self::new(self.slots.0, self.slots.1)
+    }
 }
 
 #[cfg(test)]

@@ -9,11 +9,13 @@
 //! - `budget.rs` sums up the replicas of a node, and bounds the growth that a worker has in flight;
 //! - `room.rs` tells a leader the room on its followers' nodes;
 //! - `admission.rs` lets writes pass, wait or be refused;
-//! - `eviction.rs` frees memory in all partitions of a full node.
+//! - `eviction.rs` frees memory in all partitions of a full node;
+//! - `resident.rs` takes room away while a node's real memory is used up.
 
 mod admission;
 pub(crate) mod budget;
 mod eviction;
+pub mod resident;
 mod room;
 
 use super::machine::distributed::GROWTH_BYTES_MAX;

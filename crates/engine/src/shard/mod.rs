@@ -691,6 +691,13 @@ impl Group {
         machine.reclaim(RECLAIM_STEPS)
     }
 
+    /// Has [`Self::reclaim`] move the values that can keep sparse pages of the allocator resident.
+    pub(crate) fn start_relocation(&mut self) {
+        if let Machine::Partition(machine) = &mut self.machine {
+            machine.start_relocation();
+        }
+    }
+
     /// Bytes of replies that this replica keeps for its sessions.
     #[inline]
     pub(crate) fn held_reply_bytes(&self) -> usize {
@@ -822,6 +829,13 @@ impl Group {
         }
         self.floor = time::Floor::NONE;
         std::mem::replace(&mut self.machine, machine)
+    }
+
+    /// Frees the partition's state at once. The caller must [install](Self::install) another before anything else uses the replica.
+    pub(crate) fn drop_state(&mut self) {
+        if let Machine::Partition(machine) = &self.machine {
+            self.install(Machine::Partition(Box::new(machine.emptied())));
+        }
     }
 
     /// Consumes the replica, and returns its large parts so that they can be freed on another thread.

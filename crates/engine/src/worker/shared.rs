@@ -23,6 +23,7 @@ use super::node_lease::SharedLease;
 use super::splits::NodeSplits;
 use super::unreached::UnreachedPeers;
 use crate::shard::memory::budget::NodeMemory;
+use crate::shard::memory::resident::{Governor, Sample};
 use map::KnownMap;
 use parking_lot::Mutex;
 use published::Published;
@@ -231,7 +232,15 @@ impl Shared {
 
     /// The logical bytes that the node's replicas may hold together; 0 if there is no limit.
     pub fn budget_bytes(&self) -> u64 {
-        self.map().map_or(0, |map| budget::of_node(&map, &self.node, &self.leaders.sizes(map.splits())))
+        let of_map =
+            self.map().map_or(0, |map| budget::of_node(&map, &self.node, &self.leaders.sizes(map.splits())));
+        let allowed = self.memory.resident.allowed_bytes().max(1);
+        if of_map == 0 && self.memory.resident.is_short() { allowed } else { of_map.min(allowed) }
+    }
+
+    /// Bounds the node's data by a sample of its resident memory.
+    pub fn observe_memory(&self, governor: &mut Governor, sample: Sample) {
+        self.memory.observe(governor, sample);
     }
 
     /// Records that a member runs an older version, which keeps the cluster from raising its level by itself.

@@ -119,6 +119,7 @@ fn run_dyn(options: ShellOptions, ready: Box<dyn FnOnce() + '_>) -> anyhow::Resu
         meta_number: Cell::new(0),
         node: options.core.node,
         worker,
+        peer_bytes_max: options.core.limits.queue_bytes,
         peers: RefCell::new(BTreeMap::new()),
         bulk_peers: RefCell::default(),
         without_bulk_link: RefCell::default(),
@@ -192,6 +193,8 @@ struct Shell {
     meta_number: Cell<u64>,
     node: NodeId,
     worker: u16,
+    /// Most unsent bytes of the ordinary messages to one worker of a peer.
+    peer_bytes_max: usize,
     peers: RefCell<BTreeMap<(NodeId, u16), Rc<OutgoingLink>>>,
     bulk_peers: RefCell<BTreeMap<(NodeId, u16), Rc<OutgoingLink>>>,
     /// The peers' workers whose bulk takes the first connection for now, because no second one could be opened.

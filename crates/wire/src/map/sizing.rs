@@ -2,11 +2,16 @@
 
 use super::ClusterMap;
 use crate::settings::{AUTO, MAXMEMORY};
+use ringfort_ring::NodeId;
 use ringfort_ring::room::{Capacity, Rooms, capacity};
 use serde::{Deserialize, Serialize};
 
 /// A machine's memory divided by this is for data. The rest is for the allocator, snapshots and buffers.
 const MEMORY_RATIO: u64 = 2;
+/// Nodes that share a machine leave its memory divided by this to a proxy beside them.
+pub const PROXY_RATIO: u64 = 8;
+/// The least memory that a node may use beside the data that its key `memory` allows.
+const BUFFER_BYTES_MIN: u64 = 128 << 20;
 
 /// Which keys are `"auto"`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,15 +51,28 @@ impl ClusterMap {
 
     /// The bytes of data that each node can hold, as far as that is known.
     pub fn rooms(&self) -> Rooms {
-        let holders = || self.nodes.iter().filter(|node| node.weight > 0 && !node.is_leaving);
-        let part = |machine: Machine| {
-            let sharing = holders().filter(|node| node.machine.is_some_and(|other| other.id == machine.id));
-            (machine.bytes / MEMORY_RATIO / sharing.count().max(1) as u64).max(1)
-        };
+        let detected = |machine: Machine| (machine.bytes / MEMORY_RATIO / self.holders_on(machine)).max(1);
         let rooms = self.nodes.iter().filter_map(|node| {
-            Some((node.id.clone(), if node.memory == 0 { part(node.machine?) } else { node.memory }))
+            Some((node.id.clone(), if node.memory == 0 { detected(node.machine?) } else { node.memory }))
         });
         rooms.collect()
+    }
+
+    /// The resident memory that a node may use, for its data and all else. `None` until it has reported its machine.
+    pub fn memory_of(&self, node: &NodeId) -> Option<u64> {
+        let node = self.node(node)?;
+        let machine = node.machine?;
+        Some(match (node.memory, self.holders_on(machine)) {
+            (0, 1) => machine.bytes,
+            (0, holders) => (machine.bytes - machine.bytes / PROXY_RATIO) / holders,
+            (room, _) => machine.bytes.min(room.saturating_add(room.max(BUFFER_BYTES_MIN))),
+        })
+    }
+
+    /// The number of nodes that are to hold data on a machine, and at least 1.
+    fn holders_on(&self, machine: Machine) -> u64 {
+        let holders = self.nodes.iter().filter(|node| node.weight > 0 && !node.is_leaving);
+        holders.filter(|node| node.machine.is_some_and(|other| other.id == machine.id)).count().max(1) as u64
     }
 
     /// What the members can hold together, whether they are up or not. `None` until each of them has reported its machine.

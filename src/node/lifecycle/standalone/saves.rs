@@ -35,7 +35,7 @@ impl OwnServer {
     /// Refuses a save that could get the process killed.
     fn check_memory(&self) -> anyhow::Result<()> {
         let sizes: Vec<u64> = self.shared.statuses().iter().map(|group| group.bytes).collect();
-        let free = process::machine_memory().unwrap_or(u64::MAX).saturating_sub(process::usage().rss_bytes);
+        let free = process::machine_memory().unwrap_or(u64::MAX).saturating_sub(process::anonymous_bytes());
         check_fit(&sizes, self.shared.has_disk, free)
     }
 

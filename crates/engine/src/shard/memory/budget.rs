@@ -5,6 +5,7 @@
 //! together are half the room, plus a 32nd of the budget. Entries that add very little need no place in the window, so
 //! a partition whose entries do not commit cannot stop the small writes of the others.
 
+use super::resident::{Governor, Resident, Sample};
 use super::share;
 use crate::shard::INFLIGHT_MAX;
 use ringfort_ring::NodeId;
@@ -19,6 +20,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Eviction keeps the budget divided by this free, and all windows together exceed the room by as much.
 const HEADROOM_RATIO: u64 = 32;
+/// A cluster without `maxmemory` keeps no books while half of each node's memory could take this much more than all data.
+/// Nobody writes that much between two announcements of the sizes.
+const UNCOUNTED_BYTES: u64 = 2 << 30;
 
 /// The sums over all replicas of one node, which its workers share.
 #[derive(Debug, Default)]
@@ -33,6 +37,14 @@ pub(crate) struct NodeMemory {
     evictable_keys: AtomicU64,
     /// Logical bytes of those keys.
     evictable_bytes: AtomicU64,
+    pub(crate) resident: Resident,
+}
+
+impl NodeMemory {
+    /// Lets `governor` judge a sample of the node's resident memory.
+    pub(crate) fn observe(&self, governor: &mut Governor, sample: Sample) {
+        governor.observe(sample, self.bytes.load(Relaxed), &self.resident);
+    }
 }
 
 /// What the cluster map says about a node's memory.
@@ -105,9 +117,25 @@ impl Budget {
 
     /// Takes the settings of `node`, which has `workers` workers, from the map and the partitions' sizes.
     pub(crate) fn follow(&self, map: &ClusterMap, sizes: &PartitionSizes, node: &NodeId, workers: u16) {
-        self.set(share(map), budget::of_members(map, sizes), node, workers);
+        let (mut limit, mut budgets) = (share(map), budget::of_members(map, sizes));
         // A node that holds next to nothing of a full cluster must not close the windows of the others.
-        let smallest_bytes = budget::even(map).into_values().min().unwrap_or(0);
+        let mut smallest_bytes = budget::even(map).into_values().min().unwrap_or(0);
+        // Windows and headroom are parts of a budget, so one beyond a node's real memory would make them too large.
+        let memories = budget::memories(map);
+        if let Some(&least) = memories.values().min() {
+            if limit.quota_bytes == 0 && sizes.iter().flatten().sum::<u64>() + UNCOUNTED_BYTES > least / 2 {
+                (limit.quota_bytes, smallest_bytes) = (u64::MAX, u64::MAX);
+                budgets.clone_from(&memories);
+            }
+            for (node, bytes) in &mut budgets {
+                *bytes = memories.get(node).map_or(*bytes, |memory| *memory.min(bytes));
+            }
+            smallest_bytes = smallest_bytes.min(least);
+            let all = memories.values().fold(0, |all: u64, bytes| all.saturating_add(*bytes));
+            limit.quota_bytes =
+                limit.quota_bytes.min(all.div_ceil(u64::from(map.replicas) * map.groups.len() as u64));
+        }
+        self.set(limit, budgets, node, workers);
         self.settings.set(Settings { smallest_bytes, ..self.settings.get() });
     }
 
@@ -201,9 +229,11 @@ impl Account {
         self.budget.budgets.borrow().get(node).copied()
     }
 
-    /// The bytes of the node's other replicas.
+    /// The bytes of the node's other replicas, and the part of its budget for which it has no [real memory](super::resident).
     pub(super) fn other_bytes(&self) -> u64 {
-        self.budget.node.bytes.load(Relaxed).saturating_sub(self.bytes)
+        let Budget { node, settings, .. } = &*self.budget;
+        let unusable_bytes = settings.get().bytes.saturating_sub(node.resident.allowed_bytes());
+        node.bytes.load(Relaxed).saturating_sub(self.bytes) + unusable_bytes
     }
 
     /// Like [`Account::other_bytes`], but without the stale replicas. A node that returns or replays its logs has old

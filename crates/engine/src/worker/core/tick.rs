@@ -74,7 +74,8 @@ impl Core {
         let by_speed =
             self.health.update(&self.cx, &mut self.storage, ticks, self.rounds.is_replaying(), now);
         let fitness = if lacks_space { Fitness::CannotWrite } else { by_speed.min(by_clock) };
-        self.rounds.tick_reclaim(self.cx.time.is_every(EXPIRE_TICKS));
+        let looks_for_garbage = self.cx.time.is_every(EXPIRE_TICKS);
+        self.rounds.tick_reclaim(&mut self.cx, looks_for_garbage);
         self.tick_groups(ticks, is_beat, fitness, now);
         if self.cx.options.worker == 0 && self.cx.time.is_every(PUBLISH_TICKS) {
             self.cx.shared.leaders.age();

@@ -1,6 +1,6 @@
 //! Links to and from other nodes, which carry Raft messages and meta requests.
 
-use super::super::ports::{LINK_BYTES_KEPT, PEER_BYTES_MAX};
+use super::super::ports::LINK_BYTES_KEPT;
 use super::super::unreached::UNREACHED_AFTER_US;
 use super::refusals::Refusals;
 use super::{LARGE_READ_BYTES, READ_BYTES, Shell};
@@ -60,7 +60,7 @@ impl Shell {
     /// Sends Raft messages. They are dropped if the peer is not reading, and Raft then resends them.
     pub(super) fn send_to_peer(&self, node: &NodeId, worker: u16, bytes: &[u8]) {
         if let Some(link) = self.peers.borrow().get(&(node.clone(), worker)) {
-            link.send_or_drop(bytes, PEER_BYTES_MAX, |stream| {
+            link.send_or_drop(bytes, self.peer_bytes_max, |stream| {
                 failpoint::torn(Point::PeerSendTorn, bytes, |bytes| stream.try_write(bytes))
             });
         }

@@ -5,8 +5,11 @@ mod transactions;
 
 use super::*;
 use crate::laws::within_budget;
+use crate::shard::memory::budget::NodeMemory;
+use crate::shard::memory::resident::{Governor, Sample};
 use ringfort_store::VALUE_BYTES_MAX;
 use ringfort_wire::transaction::put_command;
+use std::sync::Arc;
 
 const PARTITIONS: usize = 12;
 const BUDGET: u64 = 240_000;
@@ -16,13 +19,15 @@ const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
 struct Nodes {
     partitions: Vec<Trio>,
     budgets: [Rc<Budget>; 3],
+    memories: [Arc<NodeMemory>; 3],
     /// The most bytes that the leaders have held together.
     peak_bytes: u64,
 }
 
 impl Nodes {
     fn new(policy: Policy) -> Self {
-        let budgets = [(); 3].map(|()| Budget::new(Default::default()));
+        let memories: [Arc<NodeMemory>; 3] = Default::default();
+        let budgets = memories.clone().map(Budget::new);
         let mut partitions: Vec<Trio> = (0..PARTITIONS).map(|_| Trio::new()).collect();
         for (p, trio) in partitions.iter_mut().enumerate() {
             for (replica, group) in trio.groups.iter_mut().enumerate() {
@@ -32,7 +37,7 @@ impl Nodes {
                 group.join_budget(&budgets[(p + replica) % 3]);
             }
         }
-        let mut nodes = Self { partitions, budgets, peak_bytes: 0 };
+        let mut nodes = Self { partitions, budgets, memories, peak_bytes: 0 };
         nodes.set_budgets(policy, [BUDGET; 3]);
         nodes
     }
@@ -159,6 +164,30 @@ fn node(n: usize) -> NodeId {
 
 fn refused(answers: &[String]) -> usize {
     answers.iter().filter(|answer| answer.starts_with(OOM)).count()
+}
+
+#[test]
+fn a_follower_without_real_memory_bounds_the_data_of_all_replicas() {
+    for policy in [Policy::NoEviction, Policy::AllKeysLru] {
+        let (mut nodes, mut governor) = (Nodes::new(policy), Governor::default());
+        // On n2, which does not lead the partition, the data takes three times its size. Its reserve starts at 210,000 bytes.
+        let mut fill = |nodes: &mut Nodes, factor: u64, round: u64| {
+            let sample = Sample { now_ms: round * 1000, resident: factor * nodes.bytes(), limit: BUDGET };
+            nodes.memories[1].observe(&mut governor, sample);
+            nodes.tick(2 * HEARTBEAT_TICKS);
+            nodes.fill(0..1, 5, 1000)
+        };
+        let answers: Vec<_> = (0..40).flat_map(|round| fill(&mut nodes, 3, round)).collect();
+        assert!((60_000..80_000).contains(&nodes.peak_bytes), "{policy:?}: {}", nodes.peak_bytes);
+        let last =
+            if policy.evicts() { "+OK".into() } else { format!("{OOM} Node n2 has used up its budget.") };
+        assert_eq!(answers.last(), Some(&last));
+        nodes.tick(2 * HEARTBEAT_TICKS);
+        assert_eq!(bytes(&nodes.partitions[0]), [nodes.bytes(); 3], "the replicas agree");
+
+        let answers: Vec<_> = (40..60).flat_map(|round| fill(&mut nodes, 1, round)).collect();
+        assert!(refused(&answers) == 0 && nodes.bytes() > 150_000, "the room returns with the memory");
+    }
 }
 
 #[test]

@@ -40,8 +40,8 @@ pub enum Job {
         message: Message,
         /// The group's id.
         group: u16,
-        /// The state being restored.
-        restore: Restore,
+        /// The state being restored; `None` if there is no memory for it beside the old one.
+        restore: Option<Restore>,
         /// `Some` if the state was restored as the bytes arrived. `None` if it must still be read from the file.
         place: Option<RestorePermit>,
     },
@@ -62,8 +62,8 @@ pub enum JobDone {
     Written(Result<(SnapshotWriter, Vec<u8>), LogError>),
     /// A local replica's snapshot is durable.
     Snapshot(u16, SnapshotHeader, Result<(), LogError>),
-    /// A received snapshot is durable, and this is its restored state.
-    Received(u16, SnapshotHeader, Message, Result<Machine, ReceiveError>),
+    /// A received snapshot is durable, and this is its restored state, if the job had one.
+    Received(u16, SnapshotHeader, Message, Result<Option<Machine>, ReceiveError>),
     /// The states of a split partition's children; `None` if nobody waited for them any more.
     Inherited(Option<Inherited>),
     /// A value was dropped.
@@ -120,7 +120,9 @@ impl Job {
             Self::Received { job, message, group, restore, place: permit } => {
                 let header = job.header().clone();
                 let from_file = |restore: Restore| restore.run(job.open()?);
-                let restored = if permit.is_some() { restore.finish() } else { from_file(restore) };
+                let finish =
+                    |restore: Restore| if permit.is_some() { restore.finish() } else { from_file(restore) };
+                let restored = restore.map(finish).transpose();
                 // Run the job only after a successful restore, so that an invalid snapshot never gets its final file
                 // name.
                 let machine = restored

@@ -5,10 +5,11 @@
 //! shows only if such a write is sent again and this replica has to answer it.
 
 use crate::shard::Group;
+use crate::shard::limits::Limits;
 use crate::worker::core::context::groups::Groups;
 
-/// Most bytes of kept replies of one worker: a reply of some megabytes in each of 64 partitions.
-const BYTES_MAX: usize = 384 << 20;
+/// A worker keeps this multiple of `reply_room_bytes`, 384 MiB by default: a reply of some megabytes in each of 64 partitions.
+const KEPT_ROOMS: usize = 48;
 /// A partition that holds no more than this is not counted, so that ordinary writes pay only for a comparison.
 const UNCOUNTED_BYTES: usize = 64 << 10;
 
@@ -20,13 +21,11 @@ pub(super) struct KeptReplies {
     bytes_max: usize,
 }
 
-impl Default for KeptReplies {
-    fn default() -> Self {
-        Self { holders: Vec::new(), bytes_max: BYTES_MAX }
-    }
-}
-
 impl KeptReplies {
+    pub(super) fn new(limits: &Limits) -> Self {
+        Self { holders: Vec::new(), bytes_max: limits.reply_room_bytes.saturating_mul(KEPT_ROOMS) }
+    }
+
     /// Whether [`Self::bound`] must follow what a group has just applied.
     #[inline]
     pub(super) fn counts(group: &Group) -> bool {

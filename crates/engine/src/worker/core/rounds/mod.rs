@@ -64,7 +64,7 @@ impl Rounds {
             expiry: ExpiryQueue::default(),
             bulk: BulkLinks::default(),
             reclaim: ReclaimSchedule::default(),
-            kept_replies: KeptReplies::default(),
+            kept_replies: KeptReplies::new(&cx.options.limits),
             budget,
         }
     }

@@ -1,7 +1,8 @@
 //! The share of a worker's time that frees garbage and defragments its replicas.
 //!
 //! Every 100 ms the worker asks each replica for such work. While some remains, it spends one slice in each tick: a tenth of
-//! its time. The replicas take turns, so that a large flush does not hold up the others.
+//! its time. The replicas take turns, so that a large flush does not hold up the others. While the node's memory is short, the
+//! worker asks at every tick, and its slices are longer.
 
 use super::Rounds;
 use crate::clock::Clock;
@@ -10,6 +11,8 @@ use crate::worker::core::Context;
 
 /// The length of a slice, which commands wait for.
 const SLICE_US: u64 = 1000;
+/// The length of a slice while memory is short. Writes may then be waiting for its result.
+const SHORT_SLICE_US: u64 = 4000;
 /// The steps of a slice at most, because a simulated clock stands still during a turn.
 const SLICE_STEPS_MAX: usize = 1024;
 
@@ -18,6 +21,9 @@ pub(super) struct ReclaimSchedule {
     is_due: bool,
     /// The group with which the next slice starts; `None` if the last one has finished all work.
     next: Option<u16>,
+    is_memory_short: bool,
+    /// The node's count of relocations when this worker last started one.
+    relocations: u64,
 }
 
 impl ReclaimSchedule {
@@ -29,13 +35,14 @@ impl ReclaimSchedule {
     fn run_slice(&mut self, end: u16, clock: &dyn Clock, mut step: impl FnMut(u16) -> bool) -> bool {
         self.is_due = false;
         let first = self.next.take().unwrap_or(0);
+        let slice_us = if self.is_memory_short { SHORT_SLICE_US } else { SLICE_US };
         let mut started_us = None;
         let mut steps = 0;
         for id in (first..end).chain(0..first) {
             while step(id) {
                 steps += 1;
                 let now_us = clock.now().boot_us;
-                if steps == SLICE_STEPS_MAX || now_us >= *started_us.get_or_insert(now_us) + SLICE_US {
+                if steps == SLICE_STEPS_MAX || now_us >= *started_us.get_or_insert(now_us) + slice_us {
                     self.next = Some(id + 1);
                     return true;
                 }
@@ -47,8 +54,14 @@ impl ReclaimSchedule {
 
 impl Rounds {
     /// Makes a slice due if the last one has left work, or if it is time to look for new work.
-    pub(crate) fn tick_reclaim(&mut self, looks_for_work: bool) {
-        self.reclaim.tick(looks_for_work);
+    pub(crate) fn tick_reclaim(&mut self, cx: &mut Context, looks_for_work: bool) {
+        let resident = &cx.shared.memory.resident;
+        let relocations = resident.relocations();
+        if std::mem::replace(&mut self.reclaim.relocations, relocations) != relocations {
+            cx.groups.iter_mut().for_each(Group::start_relocation);
+        }
+        self.reclaim.is_memory_short = resident.is_short();
+        self.reclaim.tick(looks_for_work || self.reclaim.is_memory_short);
     }
 
     /// Runs a slice if one is due.

@@ -2,6 +2,8 @@
 //!
 //! A snapshot is built one piece per turn, and the snapshot thread writes and syncs it, so commands continue meanwhile.
 //! A received snapshot is restored and synced first, and only then offered to Raft, which installs or rejects it.
+//! If the node has no memory for that second copy of a partition, the snapshot is only synced, and replaces the old state at its
+//! installation. The worker then does nothing else until it is restored.
 //!
 //! # Invariants
 //! - The log drops entries only after the snapshot that covers them is durable.
@@ -21,7 +23,9 @@ use crate::shard::membership::Membership;
 use crate::shard::raft::Message;
 use crate::shard::{Group, Machine};
 use crate::worker::core::{Context, Feeds, Job, ReceiveError};
+use anyhow::Context as _;
 use ringfort_ring::NodeId;
+use ringfort_store::Store;
 use ringfort_wire::GroupId;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -88,7 +92,8 @@ impl SnapshotReceive {
 #[derive(Debug)]
 pub(crate) struct Received {
     header: SnapshotHeader,
-    machine: Machine,
+    /// `None` if the state is to be restored at the installation.
+    machine: Option<Machine>,
 }
 
 /// A snapshot of a local replica that is being built. Turns encode the state in small pieces, and the snapshot thread
@@ -330,7 +335,8 @@ impl Storage {
         failpoint::hit(Point::SnapshotReceive)?;
         // One reference is the worker's own, hence `<=`. Without a permit the snapshot is restored from its file
         // afterwards.
-        let has_permit = Arc::strong_count(&self.snapshots.restoring) <= cx.options.limits.restores_at_once;
+        let copies = Arc::strong_count(&self.snapshots.restoring);
+        let has_permit = copies <= cx.options.limits.restores_at_once && has_memory_for(cx, state, copies);
         let restore =
             has_permit.then(|| (Restore::of(state.machine()), Arc::clone(&self.snapshots.restoring)));
         let file = self.snapshots.files.create_incoming(stored_id(group, cx.splits))?;
@@ -369,8 +375,8 @@ impl Storage {
         };
         let id = (group, job.header().index);
         let (restore, permit) = match restore {
-            Some((restore, permit)) => (restore, Some(permit)),
-            None => (Restore::of(state.machine()), None),
+            Some((restore, permit)) => (Some(restore), Some(permit)),
+            None => (has_memory_for(cx, state, 1).then(|| Restore::of(state.machine())), None),
         };
         // Reserve the group, so that no other snapshot is accepted while this one is synced.
         self.snapshots.received.insert(group, None);
@@ -496,7 +502,7 @@ impl Storage {
         id: u16,
         header: SnapshotHeader,
         message: Message,
-        result: Result<Machine, ReceiveError>,
+        result: Result<Option<Machine>, ReceiveError>,
     ) -> anyhow::Result<()> {
         self.snapshots.received.remove(&id);
         let machine = match result {
@@ -561,6 +567,16 @@ impl Storage {
         let Some(group) = cx.groups.get_mut(id) else { return Ok(()) };
         group.snapshot_abort();
         feeds.recordings().end(group, splits);
+        let machine = match machine {
+            Some(machine) => machine,
+            None => {
+                let reader =
+                    self.snapshots.files.open(stored)?.context("the received snapshot is missing")?;
+                let restore = Restore::of(group.machine());
+                group.drop_state();
+                restore.run(reader)?
+            }
+        };
         cx.jobs.push(Job::Free(Box::new(group.install(machine))));
         feeds.recordings().begin(group, index);
         // The snapshot was synced before Raft saw it, so the log may drop its entries.
@@ -568,6 +584,13 @@ impl Storage {
         failpoint::pass(Point::SnapshotInstalled);
         Ok(())
     }
+}
+
+/// Whether the node has the memory for further `copies` of a replica's state. That of a received snapshot takes the place of
+/// the present one, so only the time in which there are both needs more memory than the budget has granted.
+fn has_memory_for(cx: &Context, group: &Group, copies: usize) -> bool {
+    let bytes = group.store().map_or(0, Store::logical_bytes);
+    (bytes + bytes / 2).saturating_mul(copies as u64) <= cx.shared.memory.resident.free_bytes()
 }
 
 /// Reports to Raft whether a snapshot was delivered to `replica`.

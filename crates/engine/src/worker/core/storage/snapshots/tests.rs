@@ -1,5 +1,6 @@
 use super::*;
 use crate::clock::{Clock, Now};
+use crate::shard::memory::resident::{Governor, Sample};
 use crate::shard::raft::TICK_MS;
 use crate::shard::{Origin, Submission};
 use crate::worker::Core;
@@ -234,6 +235,28 @@ fn a_follower_that_needs_an_entry_that_decayed_gets_a_snapshot() {
         assert!(trio.group(absent).raft().mark_index() > 0, "by a snapshot");
         trio.write(20..22);
     }
+}
+
+#[test]
+fn a_follower_without_memory_for_two_states_replaces_its_state_at_the_installation() {
+    let mut trio = Trio::new();
+    trio.write(0..3);
+    trio.until("equal replicas", Trio::is_equal);
+    let absent = (trio.leader().expect("it wrote") + 1) % 3;
+    trio.cut = Some(absent);
+    trio.write(10..14);
+    let others: Vec<usize> = (0..3).filter(|n| *n != absent).collect();
+    others.iter().for_each(|&n| trio.cores[n].storage.snapshots.wanted.push_back(GROUP.0));
+    trio.until("snapshots", |trio| others.iter().all(|&n| trio.group(n).raft().mark_index() > 0));
+    let full = Sample { now_ms: 0, resident: 1 << 30, limit: 1 << 30 };
+    assert!(has_memory_for(&trio.cores[absent].cx, trio.group(absent), 1));
+    trio.cores[absent].cx.shared.observe_memory(&mut Governor::default(), full);
+    assert!(!has_memory_for(&trio.cores[absent].cx, trio.group(absent), 1));
+    trio.cut = None;
+    trio.until("the follower has caught up", Trio::is_equal);
+    assert!(trio.group(absent).raft().mark_index() > 0, "by a snapshot");
+    trio.restart(absent);
+    trio.until("the follower has its state again", Trio::is_equal);
 }
 
 #[test]
