@@ -50,7 +50,9 @@ proxies:
   # With false, all proxies, also those of the nodes, refuse CLUSTER as a standalone Redis does. Pods read it when they start.
   cluster: true
   resources:
-    requests: {cpu: 1, memory: 512Mi}
+    requests: {cpu: 1, memory: 1Gi}
+    # Without a limit, a proxy would size its buffers by the memory of the whole machine.
+    limits: {memory: 1Gi}
   annotations: {}
   nodeSelector: {}
   tolerations: []
