@@ -163,6 +163,7 @@ impl Store {
         self.usage.log_time_ms = ctx.log_time_ms;
         self.stamp = ctx.seed;
         self.changes.cause = Cause::Command(command);
+        self.changes.count.begin_command();
         if !self.garbage.is_empty() {
             self.reclaim_before(command, args);
         }

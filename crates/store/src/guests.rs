@@ -78,6 +78,7 @@ pub(crate) fn put(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>
     let events: Vec<_> = events.iter().map(decode_event).collect::<Option<_>>().ok_or(Malformed)?;
     let (place, key) = (store.place_for_write(key)?, key.to_vec());
     store.count_work(events.len());
+    let first_cause = events.first().map(|(cause, _)| *cause);
     // The command has seen an expired key as absent, so the event of its expiry must come first.
     let now_ms = store.expiry_time_ms();
     store.touch(place, &key, now_ms);
@@ -102,6 +103,14 @@ pub(crate) fn put(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>
         store.changes.unmute();
         for (cause, is_new) in events {
             store.changes.push_again(cause, is_new, place.name(&key));
+        }
+        match first_cause {
+            // The `Put` of the new name counts the one change of a RENAME.
+            Some(Cause::Event(Event::RenameFrom)) => store.changes.count.leave_out_command(),
+            Some(Cause::Event(Event::SortStore | Event::GeoSearchStore | Event::GeoRadiusStore)) => {
+                store.changes.count.raise_to(store.find(place, &key).map_or(0, |it| it.value().size().0));
+            }
+            _ => {}
         }
     })
 }

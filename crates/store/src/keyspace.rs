@@ -4,6 +4,7 @@
 //! ([`find`]), and changes it through the methods in [`writes`].
 
 pub(crate) mod bucket;
+mod change_count;
 pub(crate) mod changes;
 mod counts;
 pub(crate) mod databases;

@@ -93,6 +93,9 @@ pub(crate) struct Call<'a> {
     pub(crate) pace: Pace,
     /// Collections that the command has discarded, to be freed incrementally.
     pub(crate) garbage: Vec<Body>,
+    /// The elements that the command has changed, unless the [count](crate::Store::take_change_count) finds that number
+    /// by itself.
+    pub(crate) changed: usize,
     /// Offset at which this command's reply starts.
     pub(crate) start: usize,
 }
@@ -117,6 +120,8 @@ impl Task {
                 refusal = error.limit();
                 call.reply.truncate(0);
                 error.write(store.borrow().rules, &mut call.reply);
+            } else {
+                store.borrow().changes.count.raise_to(call.changed);
             }
             // A command that runs at once is charged the same two amounts: its steps, and the bytes of its reply.
             store.borrow().count_task(call.pace.spent() + call.reply.len() / BYTES_PER_STEP);
@@ -226,7 +231,7 @@ impl fmt::Debug for Task {
 impl<'a> Call<'a> {
     #[inline]
     pub(crate) fn new(args: &'a [&'a [u8]], reply: &'a mut ReplyWriter<'_>, pace: Pace) -> Self {
-        Self { args, start: reply.len(), reply: reply.reborrow(), pace, garbage: Vec::new() }
+        Self { args, start: reply.len(), reply: reply.reborrow(), pace, garbage: Vec::new(), changed: 0 }
     }
 }
 
@@ -299,6 +304,7 @@ impl Store {
         });
         self.count_work(call.pace.spent());
         let long = long.inspect_err(|_| call.reply.truncate(call.start))?;
+        self.changes.count.raise_to(call.changed);
         call.garbage.into_iter().for_each(|part| self.garbage.push_large(part));
         Ok(long.map(|change| self.edit_later((place, key), args, reply.protocol(), change)))
     }

@@ -145,8 +145,8 @@ pub(crate) trait Collection: Sized {
     /// Whether the collection has changed since it was opened.
     fn is_changed(&self) -> bool;
 
-    /// Whether the collection has no elements.
-    fn is_empty(&self) -> bool;
+    /// The number of elements.
+    fn len(&self) -> usize;
 
     /// Returns the kind and the value to store in the record.
     fn close(self) -> (Kind, Form);

@@ -33,6 +33,7 @@ pub(super) fn del(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut Re
             store.changes.push_deletion(Deletion::Key(place.name(key)));
         }
     }
+    store.changes.count.raise_to(deleted as usize);
     reply.integer(deleted);
     Ok(())
 }

@@ -118,6 +118,7 @@ pub(super) fn hset(
             added += i64::from(hash.insert(Element::new(field), Element::new(value)));
             call.pace.spend(steps).await;
         }
+        call.changed = pairs.len();
         match command {
             Command::HMSet => call.reply.ok(),
             _ => call.reply.integer(added),

@@ -19,7 +19,7 @@ const AT_ONCE_MAX: usize = 128;
 pub(super) fn pfadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, elements @ ..] = args else { return Err(CommandError::Arity("pfadd")) };
     let (found, value) = store.touch_flat(key, Kind::String)?;
-    let (sketch, mut is_changed) = (Sketch::open(value)?, value.is_none());
+    let (sketch, mut changed) = (Sketch::open(value)?, usize::from(value.is_none()));
     if AT_ONCE_MAX < elements.len() {
         let finish = replace(store, key)?;
         return store.compute_of_strings(&[], args, reply, add_many, finish);
@@ -28,20 +28,21 @@ pub(super) fn pfadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'
     // A dense sketch is updated in place. A sparse one can change size or prove corrupt, so a copy is updated.
     if sketch.is_dense() {
         store.edit_flat(found, 0, |sketch| {
-            hits.for_each(|hit| is_changed |= hit.raise_dense(sketch));
-            is_changed
+            hits.for_each(|hit| changed += usize::from(hit.raise_dense(sketch)));
+            changed != 0
         });
     } else {
         let mut sketch = sketch.to_buf();
         store.count_work((1 + elements.len()) * sketch.steps());
         for hit in hits {
-            is_changed |= sketch.raise(hit)?;
+            changed += usize::from(sketch.raise(hit)?);
         }
-        if is_changed {
+        if changed != 0 {
             store.replace_flat(store.place(key)?, key, Kind::String, sketch.as_bytes());
         }
     }
-    reply.integer(i64::from(is_changed));
+    store.changes.count.raise_to(changed);
+    reply.integer(i64::from(changed != 0));
     Ok(None)
 }
 
@@ -90,11 +91,14 @@ fn copy(inputs: Inputs<'_>, key: &[u8]) -> Result<SketchBuf, CommandError> {
 
 async fn add_many(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<Option<SketchBuf>, CommandError> {
     call.pace.expect(call.args.len()).await;
-    let (mut sketch, mut is_changed) = (copy(inputs, call.args[0])?, false);
+    let mut sketch = copy(inputs, call.args[0])?;
     for element in &call.args[1..] {
-        is_changed |= sketch.raise(Hit::of(element))?;
+        call.changed += usize::from(sketch.raise(Hit::of(element))?);
         call.pace.spend(sketch.steps() + element.len() / BYTES_PER_STEP).await;
     }
+    let is_changed = call.changed != 0;
+    // A new key is one more change.
+    call.changed += usize::from(inputs.string(call.args[0], |value| value.is_none())?);
     call.reply.integer(i64::from(is_changed));
     Ok(is_changed.then_some(sketch))
 }

@@ -228,6 +228,7 @@ pub(super) fn ltrim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'
     if is_same {
         // Redis reports a write even if nothing was trimmed.
         store.changes.push_written(place.name(key));
+        store.changes.count.leave_out_command();
     }
     reply.ok();
     Ok(())

@@ -61,11 +61,12 @@ pub(super) fn flush(
         [mode] if is_option(mode, "async") || is_option(mode, "sync") => {}
         _ => return Err(CommandError::Syntax),
     }
-    let bytes = store.logical_bytes();
+    let (keys, bytes) = (store.len(), store.logical_bytes());
     match command {
         Command::FlushDb => flush_selected(store)?,
         _ => (0..DATABASES).for_each(|database| store.flush(database)),
     }
+    store.changes.count.raise_to(keys - store.len());
     store.record_flush(bytes.saturating_sub(store.logical_bytes()));
     reply.ok();
     Ok(())
@@ -96,6 +97,8 @@ pub(super) fn swapdb(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<
     let (one, other) = (checked_database(one, store.rules)?, checked_database(other, store.rules)?);
     check_exchange(one, other)?;
     store.swap(one, other);
+    // Every partition executes the command, but it is one change.
+    store.changes.count.raise_to(usize::from(store.first_slot() == 0));
     reply.ok();
     Ok(())
 }

@@ -120,10 +120,11 @@ pub(super) fn smove(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut 
         store.changes.cause = Cause::Event(Event::SRem);
         store.edit(from, source, |set: &mut SetMut| Ok(set.remove(member)))?;
         store.changes.cause = Cause::Event(Event::SAdd);
-        store.edit(to, target, |set: &mut SetMut| {
+        let is_added = store.edit(to, target, |set: &mut SetMut| {
             set.expect(member, 1);
             Ok(set.insert(member))
         })?;
+        store.changes.count.raise_to(1 + usize::from(is_added));
     }
     reply.integer(has_member.into());
     Ok(())

@@ -99,6 +99,7 @@ pub(super) fn mset(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_
     for (place, [key, value]) in place_pairs(store, args, "mset")? {
         store.put(place, Content::new(place.name(key), value, None));
     }
+    store.changes.count.raise_to(args.len() / 2);
     reply.ok();
     Ok(())
 }
@@ -108,6 +109,7 @@ pub(super) fn msetnx(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut
     let pairs = place_pairs(store, args, "msetnx")?;
     let is_free = pairs.iter().all(|(place, [key, _])| store.touch(*place, key, now_ms).is_none());
     if is_free {
+        store.changes.count.raise_to(pairs.len());
         for (place, [key, value]) in pairs {
             store.put(place, Content::new(place.name(key), value, None));
         }

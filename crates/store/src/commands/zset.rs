@@ -208,6 +208,7 @@ pub(super) fn add<const WIDTH: usize>(
             // A large sorted set stores each member twice, and a compact one is searched twice.
             call.pace.spend(2 * (CHANGE + set.scan_steps() + entry[WIDTH - 1].len() / BYTES_PER_STEP)).await;
         }
+        call.changed = (added + changed) as usize;
         match () {
             () if adding.is_incr => write_score(last, &mut call.reply),
             () if adding.is_ch => call.reply.integer(added + changed),

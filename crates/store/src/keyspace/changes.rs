@@ -10,6 +10,7 @@ pub(crate) mod modules;
 
 use ringfort_resp::Command;
 
+use crate::keyspace::change_count::ChangeCount;
 use crate::keyspace::watch_versions::{WatchVersions, deletion::Deletion};
 use crate::{Name, Store, effects::CommandEvents};
 use awaited::AwaitedKeys;
@@ -365,7 +366,7 @@ pub(crate) enum Cause {
 /// The changes that were recorded since they were last taken.
 #[derive(Debug)]
 pub(crate) struct Changes {
-    /// Whether any class or effect is recorded, WATCH is tracked, or a key is awaited. If not, this flag is all that a write checks.
+    /// Whether any class or effect is recorded, WATCH is tracked, or a key is awaited. If not, a write is only counted.
     is_observed: bool,
     /// Bit mask of the [`EventClass`]es that are recorded.
     wanted: u16,
@@ -382,6 +383,7 @@ pub(crate) struct Changes {
     list: Vec<Change>,
     held: Held,
     pub(crate) of_command: CommandEvents,
+    pub(crate) count: ChangeCount,
 }
 
 impl Default for Changes {
@@ -399,6 +401,7 @@ impl Default for Changes {
             list: Vec::new(),
             held: Held::default(),
             of_command: CommandEvents::default(),
+            count: ChangeCount::default(),
         }
     }
 }
@@ -413,6 +416,7 @@ impl Changes {
     /// Like [`Changes::push_written`], for a write that may have created the key.
     #[inline]
     pub(crate) fn push_put(&mut self, name: Name<'_>, is_new: bool) {
+        self.count.raise_to(1);
         if self.is_observed {
             let first = self.list.len();
             match self.cause {
@@ -432,6 +436,7 @@ impl Changes {
     /// Records a specific event.
     #[inline]
     pub(crate) fn push(&mut self, event: Event, name: Name<'_>) {
+        self.count.raise_to(usize::from(!matches!(event, Event::Expired | Event::HExpired | Event::Evicted)));
         if self.is_observed {
             self.observe(event, name, false);
         }
@@ -442,6 +447,7 @@ impl Changes {
         if matches!(event, Event::XAdd | Event::XTrim | Event::XDel) {
             self.push(event, name);
         } else {
+            self.count.raise_to(1);
             self.awaited.observe(event, name, false);
             self.push_wanted(event, name);
         }

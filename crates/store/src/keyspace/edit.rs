@@ -102,11 +102,13 @@ impl Store {
         if pass == Pass::First {
             self.count_work(collection.scan_steps() + old_bytes / BYTES_PER_STEP);
         }
+        let len_before = collection.len();
         let done = change(&mut collection);
-        let is_changed = collection.is_changed();
+        let (is_changed, len) = (collection.is_changed(), collection.len());
+        self.changes.count.raise_to(len.abs_diff(len_before));
         debug_assert!(done.is_ok() || !is_changed, "a command that is refused changes nothing");
         if is_changed {
-            if at.is_some() && collection.is_empty() {
+            if at.is_some() && len == 0 {
                 // The key is about to be deleted. As in Redis, the command's own event precedes the `del` event.
                 self.changes.push_written(place.name(key));
             } else if let Cause::Both(_, Event::HDel) = self.changes.cause
@@ -138,15 +140,17 @@ impl Store {
         change: impl FnOnce(&mut C) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
         let (thresholds, expires_at_ms) = (*self.thresholds(), self.record(place, at).expires_at_ms());
-        let (mut done, mut is_changed, mut is_empty) = (Err(CommandError::WrongType), false, false);
+        let (mut done, mut is_changed) = (Err(CommandError::WrongType), false);
+        let (mut len_before, mut len) = (0, None);
         let (mut compact, now_ms) = (None, self.expiry_time_ms());
         let mut placeholder = self.placeholder.take();
         self.update_large(place, at, |body| {
             let taken = core::mem::replace(body, placeholder.take().unwrap_or_default());
             let mut collection = C::open(taken.kind(), Form::Large(taken), thresholds);
             collection.set_time(now_ms);
+            len_before = collection.len();
             done = change(&mut collection);
-            (is_changed, is_empty) = (collection.is_changed(), collection.is_empty());
+            (is_changed, len) = (collection.is_changed(), Some(collection.len()));
             match collection.close() {
                 (_, Form::Large(changed)) => placeholder = Some(core::mem::replace(body, changed)),
                 small => compact = Some(small),
@@ -154,6 +158,7 @@ impl Store {
             is_changed
         });
         self.placeholder = placeholder;
+        self.changes.count.raise_to(len.map_or(0, |len| len.abs_diff(len_before)));
         if let Some(form) = compact {
             if let (_, Form::Compact(run)) = &form {
                 // The collection has become compact, and all its entries were copied out of the tree.
@@ -163,7 +168,7 @@ impl Store {
         } else if is_changed {
             self.changes.push_written(place.name(key));
         }
-        if is_empty {
+        if len == Some(0) {
             self.remove_emptied(place, key);
         }
         done

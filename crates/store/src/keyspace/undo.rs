@@ -23,7 +23,7 @@ mod save;
 #[cfg(test)]
 mod tests;
 
-use super::{Store, lookups::ExpiryCounts};
+use super::{Store, change_count::ChangeCount, lookups::ExpiryCounts};
 use crate::{
     Name,
     record::{Content, overwrite, set_expiry},
@@ -49,6 +49,7 @@ pub(crate) struct Undo {
     /// What [`Store::undo_held_bytes`] returns.
     held_bytes: usize,
     expiry_counts: ExpiryCounts,
+    change_count: ChangeCount,
     /// The database that was selected when the log was opened.
     database: u8,
 }
@@ -74,6 +75,7 @@ impl Store {
         assert!(!self.is_undo_open(), "undo logs do not nest");
         self.undo.phase = Phase::Recording;
         self.undo.expiry_counts = self.counters.expiries;
+        self.undo.change_count = self.changes.count.clone();
         self.undo.database = self.database;
         self.refusal.set(None);
         self.changes.hold();
@@ -169,6 +171,7 @@ impl Store {
             self.undo.moved = self.undo.marked.take();
             self.restore_databases();
             self.counters.expiries = self.undo.expiry_counts;
+            self.changes.count = self.undo.change_count.clone();
             self.import_places.roll_back();
             self.database = self.undo.database;
             self.changes.end_rollback();

@@ -118,8 +118,9 @@ impl<'a> Reader<'a> {
             // The task starts over. A replica with larger slices does the work only once, and both must count the same.
             self.store().discard_work_since(work_before);
         }
-        if !matches!(made, Some(Ok(_))) {
-            call.reply.truncate(call.start);
+        match made {
+            Some(Ok(_)) => self.store().changes.count.raise_to(call.changed),
+            _ => call.reply.truncate(call.start),
         }
         (made, call.pace.spent())
     }

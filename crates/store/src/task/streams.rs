@@ -99,6 +99,7 @@ impl Store {
             self.edit_stream(key, |stream| at_once(change(stream, &mut call)))?;
         }
         self.count_work(call.pace.spent());
+        self.changes.count.raise_to(call.changed);
         Ok(None)
     }
 

@@ -293,8 +293,8 @@ impl Collection for HashMut {
         self.is_changed
     }
 
-    fn is_empty(&self) -> bool {
-        self.as_hash().len() == 0
+    fn len(&self) -> usize {
+        self.as_hash().len()
     }
 
     fn close(self) -> (Kind, Form) {

@@ -301,8 +301,8 @@ impl Collection for ListMut {
         self.is_changed
     }
 
-    fn is_empty(&self) -> bool {
-        self.as_list().len() == 0
+    fn len(&self) -> usize {
+        self.as_list().len()
     }
 
     /// A large list that has shrunk enough becomes compact again. Redis also waits until its quicklist has only one

@@ -291,8 +291,8 @@ impl Collection for SetMut {
         self.is_changed
     }
 
-    fn is_empty(&self) -> bool {
-        self.as_set().len() == 0
+    fn len(&self) -> usize {
+        self.as_set().len()
     }
 
     fn close(self) -> (Kind, Form) {

@@ -357,8 +357,8 @@ impl Collection for SortedSetMut {
         self.is_changed
     }
 
-    fn is_empty(&self) -> bool {
-        self.as_sorted_set().len() == 0
+    fn len(&self) -> usize {
+        self.as_sorted_set().len()
     }
 
     fn close(self) -> (Kind, Form) {

@@ -25,9 +25,14 @@ pub(crate) fn bitfield(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &m
         accesses.read(record.map_or(Ok(&[][..]), Record::string)?, reply);
         return Ok(());
     };
-    let (found, _) = store.touch_flat(key, Kind::String)?;
+    let (found, value) = store.touch_flat(key, Kind::String)?;
+    let (grows, mut changed) = (value.map_or(0, <[u8]>::len) < len_min, 0);
     check_value_len(len_min)?;
-    store.edit_flat_parts(found, len_min, accesses.written_bytes(), |value| accesses.write(value, reply));
+    store.edit_flat_parts(found, len_min, accesses.written_bytes(), |value| {
+        changed = accesses.write(value, grows, reply);
+        changed != 0
+    });
+    store.changes.count.raise_to(changed);
     Ok(())
 }
 
@@ -125,8 +130,8 @@ impl Accesses {
     }
 
     /// Executes the operations, and returns whether any changed `value`. It must have at least `written_len` bytes.
-    fn write(&self, value: &mut [u8], reply: &mut ReplyWriter<'_>) -> bool {
-        let mut is_changed = false;
+    fn write(&self, value: &mut [u8], has_grown: bool, reply: &mut ReplyWriter<'_>) -> usize {
+        let mut changed = 0;
         reply.array(self.0.len());
         for &(field, action, overflow) in &self.0 {
             let old = field.get(value);
@@ -143,11 +148,11 @@ impl Accesses {
             };
             if new != old {
                 field.flip(value, new ^ old);
-                is_changed = true;
             }
+            changed += usize::from(new != old || has_grown && !matches!(action, Action::Get));
             reply.integer(if matches!(action, Action::Set(_)) { old } else { new });
         }
-        is_changed
+        changed
     }
 }
 

@@ -338,7 +338,8 @@ pub(crate) fn sort_store(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWri
             End::Right.push(&mut list, text);
             call.pace.spend(APPEND + text.len() / BYTES_PER_STEP).await;
         }
-        call.reply.integer(list.as_list().len() as i64);
+        call.changed = list.as_list().len();
+        call.reply.integer(call.changed as i64);
         Ok(list.built())
     })
 }
@@ -379,7 +380,8 @@ async fn list_of_sorted(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<ListM
             call.pace.spend(APPEND + steps).await;
         }
     }
-    call.reply.integer(list.as_list().len() as i64);
+    call.changed = list.as_list().len();
+    call.reply.integer(call.changed as i64);
     Ok(list.built())
 }
 

@@ -64,7 +64,7 @@ pub(crate) fn search_and_store(
     let set = store.touch(store.place(key)?, key, now_ms).map(Record::sorted_set).transpose()?;
     match Query::parse(command, args, set.unwrap_or_default())? {
         (query, Some(target)) => store.compute_into(target, &[key], &[], reply, async move |inputs, call| {
-            query.collect(inputs, call).await
+            query.collect(inputs, call).await.inspect(|set| call.changed = set.as_sorted_set().len())
         }),
         (query, None) => store.compute(
             &[key],

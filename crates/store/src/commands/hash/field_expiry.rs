@@ -99,6 +99,7 @@ pub(crate) fn write(
                 call.reply.array(call.args.len());
                 for field in call.args {
                     let (outcome, steps) = change(hash, Element::new(field), expiry, condition);
+                    call.changed += usize::from(outcome >= CHANGED);
                     call.reply.integer(outcome);
                     call.pace.spend(steps).await;
                 }
@@ -139,6 +140,7 @@ async fn set(hash: &mut HashMut, expiry: Expiry, condition: Option<Condition>, c
         }
         call.pace.spend_on(FIELD_STEPS + hash.scan_steps(), value).await;
     }
+    call.changed = pairs.len();
     call.reply.integer(1);
 }
 
@@ -157,7 +159,9 @@ async fn get(hash: &mut HashMut, expiry: Expiry, call: &mut Call<'_>) -> Done {
         let reply_start = call.reply.len();
         write_optional(hash.as_hash().get(field), &mut call.reply);
         let written_steps = (call.reply.len() - reply_start) / BYTES_PER_STEP;
-        call.pace.spend(written_steps + change(hash, field, expiry, None).1).await;
+        let (outcome, steps) = change(hash, field, expiry, None);
+        call.changed += usize::from(outcome >= CHANGED);
+        call.pace.spend(written_steps + steps).await;
     }
     Ok(())
 }

@@ -257,6 +257,7 @@ pub(super) fn xtrim(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWrit
         if let Some(cost) = options.trim_each_steps(stream) {
             return store.edit_streams_in_turns(&[key], &[], reply, cost, async move |stream, call| {
                 let trimmed = options.trim_each(stream, &mut call.pace).await;
+                call.changed = trimmed as usize;
                 call.reply.integer(trimmed as i64);
                 (trimmed != 0).then_some(Event::XTrim)
             });
@@ -268,6 +269,7 @@ pub(super) fn xtrim(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWrit
     }
     garbage.into_iter().for_each(|part| store.garbage.push_large(part));
     store.count_work(trim_steps(trimmed));
+    store.changes.count.raise_to(trimmed as usize);
     reply.integer(trimmed as i64);
     Ok(None)
 }
@@ -288,6 +290,7 @@ pub(super) fn xdel(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_
             deleted += i64::from(is_deleted);
             call.pace.spend(if is_deleted { CHANGE } else { SEARCH / 2 }).await;
         }
+        call.changed = deleted as usize;
         call.reply.integer(deleted);
         (deleted != 0).then_some(Event::XDel)
     })

@@ -142,7 +142,7 @@ impl Terms {
             return Outcome::NoRoom;
         }
         let Some(entry) = entry else {
-            stream.groups.remove_pending(&visit.group, id);
+            call.changed += usize::from(stream.groups.remove_pending(&visit.group, id));
             return Outcome::Deleted;
         };
         let now_ms = visit.now_ms();
@@ -154,6 +154,7 @@ impl Terms {
         let counted = if self.is_id_only { before } else { count_delivery(before, self.rules) };
         let deliveries = self.deliveries.unwrap_or(counted);
         visit.take(&mut stream.groups, id, self.delivered_ms.unwrap_or(now_ms), deliveries);
+        call.changed += 1;
         if self.is_id_only {
             write_id(id, &mut call.reply);
         } else {
@@ -203,7 +204,7 @@ pub(super) fn xclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<
                 len += usize::from(terms.claim(stream, &mut visit, id, 0, call).await == Outcome::Claimed);
             }
             call.write_head(|reply| reply.array(len));
-            visit.end(stream)
+            visit.end(stream, &mut call.changed)
         },
     )
 }
@@ -255,6 +256,6 @@ pub(super) fn xautoclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWri
             write_id(id, &mut call.reply);
             call.pace.spend(1).await;
         }
-        visit.end(stream)
+        visit.end(stream, &mut call.changed)
     })
 }

@@ -64,6 +64,7 @@ fn delete(
             } else {
                 NOT_FOUND
             };
+            call.changed += usize::from(outcome == DELETED || outcome == STILL_NEEDED && group.is_some());
             call.reply.integer(outcome);
             call.pace.spend(steps).await;
         }

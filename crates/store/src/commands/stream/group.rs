@@ -68,7 +68,7 @@ impl<'a> Visit<'a> {
     }
 
     /// Stores the group and the consumer. Returns the keyspace event to report if the consumer is new.
-    pub(super) fn end(self, stream: &mut Stream) -> Option<Event> {
+    pub(super) fn end(self, stream: &mut Stream, changed: &mut usize) -> Option<Event> {
         if let Some(mut journal) = stream.groups.journal.take() {
             let position = |group: Group| (group.last_id, group.entries_read);
             journal.has_group_moved |=
@@ -78,10 +78,9 @@ impl<'a> Visit<'a> {
             stream.groups.journal = Some(journal);
         }
         stream.groups.put_group(self.names[0], &self.group);
-        stream
-            .groups
-            .put_consumer(&self.group, self.names[1], &self.consumer)
-            .then_some(Event::XGroupCreateConsumer)
+        let is_new = stream.groups.put_consumer(&self.group, self.names[1], &self.consumer);
+        *changed += usize::from(is_new);
+        is_new.then_some(Event::XGroupCreateConsumer)
     }
 }
 
@@ -224,7 +223,7 @@ fn create_consumer(store: &mut Store, key: &[u8], names: [&[u8]; 2], reply: &mut
     let (groups, group) = find(store, key, names[0])?;
     let is_new = groups.consumer(&group, names[1]).is_none();
     if is_new {
-        store.edit_stream(key, |stream| Visit::begin(stream, names, now_ms, rules)?.end(stream))?;
+        store.edit_stream(key, |stream| Visit::begin(stream, names, now_ms, rules)?.end(stream, &mut 0))?;
     }
     reply.integer(is_new.into());
     Ok(())

@@ -27,6 +27,7 @@ pub(super) fn xack(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_
             acknowledged += i64::from(was_pending);
             call.pace.spend(if was_pending { 2 * CHANGE } else { SEARCH }).await;
         }
+        call.changed = acknowledged as usize;
         call.reply.integer(acknowledged);
         None
     })

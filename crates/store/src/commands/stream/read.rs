@@ -176,6 +176,7 @@ pub(super) fn xreadgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWri
         if let Some(len) = len {
             call.write_at(start, |reply| write_stream_head(keys[next], len, reply));
             served += 1;
+            call.changed += 1;
         }
         next += 1;
         if next == keys.len() {
@@ -183,7 +184,7 @@ pub(super) fn xreadgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWri
         }
         // The group and the consumer are looked up and stored by name, again for each stream.
         call.pace.spend(3 * CHANGE + 2 * (names[0].len() + names[1].len()) / BYTES_PER_STEP).await;
-        visit.end(stream)
+        visit.end(stream, &mut call.changed)
     })
 }
 

@@ -60,6 +60,7 @@ pub(super) fn xnack(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'
                 .put_pending(&group, &Pending::new(id, Consumer::NOBODY.number, 0, deliveries, serial));
             released += 1;
         }
+        call.changed = released as usize;
         call.reply.integer(released);
         None
     })

@@ -162,6 +162,7 @@ pub(crate) fn msetex(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut
             .iter()
             .all(|(place, [key, _])| options.condition.holds(store.touch(*place, key, now_ms).is_some()));
     if is_allowed {
+        store.changes.count.raise_to(pairs.len());
         if expiry.is_some() {
             // Redis reports the expiry first here, unlike for SET.
             store.changes.cause = Cause::Both(Event::Expire, Event::Set);
