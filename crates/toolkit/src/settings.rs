@@ -121,13 +121,13 @@ pub fn of_map(map: &ClusterMap) -> SettingValues {
         storable().filter(|it| it.name != PROTECTED_MODE || map.settings.contains_key(PROTECTED_MODE));
     with_auto(
         known.map(|setting| (setting.name.to_owned(), setting.value(Some(map)).to_owned())).collect(),
-        map,
+        map.sizing().is_maxmemory_auto,
     )
 }
 
 /// Puts `auto` in place of the bytes that CONFIG GET shows for it.
-pub fn with_auto(mut values: SettingValues, map: &ClusterMap) -> SettingValues {
-    values.extend(map.sizing().is_maxmemory_auto.then(|| (MAXMEMORY.to_owned(), AUTO.to_owned())));
+pub fn with_auto(mut values: SettingValues, is_maxmemory_auto: bool) -> SettingValues {
+    values.extend(is_maxmemory_auto.then(|| (MAXMEMORY.to_owned(), AUTO.to_owned())));
     values
 }
 

@@ -128,7 +128,8 @@ fn write_cluster(
         at_ms: cut.at_ms,
         has_expiring_fields: cut.probes.iter().any(|probe| probe.has_expiring_fields),
         libraries: libraries(cluster)?,
-        users: acl_file(cluster, progress)?,
+        // Redis's users hand its files around, and do not expect the hash of a password in them.
+        users: if file.save.is_some() { None } else { acl_file(cluster, progress)? },
         settings: fetch_settings(cluster, progress)?,
     };
     match &file.save {
@@ -219,7 +220,7 @@ fn fetch_settings(cluster: &Cluster, progress: &Progress) -> anyhow::Result<Opti
         reply => {
             let values =
                 reply.and_then(|reply| settings::of_reply(&reply)).context("cannot fetch the settings")?;
-            Ok(Some(settings::with_auto(values, &cluster.map)))
+            Ok(Some(settings::with_auto(values, cluster.map.sizing().is_maxmemory_auto)))
         }
     }
 }

@@ -375,3 +375,15 @@ fn a_key_that_exists_at_a_second_attempt_is_kept_and_counted_apart() {
     assert_eq!(["keys", "skipped", "resent"].map(|name| done[name].as_u64()), [1, 0, 1].map(Some));
     assert_eq!(client.call("MGET {a}taken {a}absent"), "*2\r\n$3\r\nnew\r\n$3\r\nold\r\n");
 }
+
+#[test]
+fn an_automatic_memory_limit_is_no_difference() {
+    let cluster = Cluster::start(Options::default());
+    assert_eq!(cluster.client().call("CONFIG SET maxmemory auto"), "+OK\r\n");
+    let address = cluster.proxy_address.to_string();
+    let backup = crate::support::tool::ringfort(&["backup", "-", "--at", &address]);
+    for flags in ["--replace", "--replace --settings"] {
+        let said = restore(&cluster, &backup.stdout, flags).unwrap();
+        assert!(!said.contains("maxmemory"), "{said}");
+    }
+}

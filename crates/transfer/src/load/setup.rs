@@ -72,11 +72,11 @@ impl Loader<'_> {
             client.call(&["CONFIG", "SET", "save", ""])?;
             let refusals;
             (changes.settings, refusals) =
-                compare(wanted, &settings::read(&mut client)?, status.feature_level);
+                compare(wanted, &present_settings(&mut client, status)?, status.feature_level);
             refusals.iter().for_each(|refusal| progress.warn(refusal));
             changes.settings.iter().filter_map(memory_warning).for_each(|warning| progress.warn(&warning));
         } else if let Some(wanted) = &setup.settings {
-            match connect_to_newest(status).and_then(|mut client| settings::read(&mut client)) {
+            match connect_to_newest(status).and_then(|mut client| present_settings(&mut client, status)) {
                 Ok(present) => {
                     let mut wanted = wanted.clone();
                     if options.is_missing_only {
@@ -197,6 +197,11 @@ impl SetupChanges {
     fn settings_where(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<SettingChange> {
         self.settings.iter().filter(|change| is_wanted(change.name)).cloned().collect()
     }
+}
+
+/// The cluster's settings as a backup would have them.
+fn present_settings(client: &mut Client, status: &Status) -> anyhow::Result<SettingValues> {
+    Ok(settings::with_auto(settings::read(client)?, status.is_maxmemory_auto))
 }
 
 /// Lists the `wanted` settings that differ from the cluster's, or from the defaults if `present` is `None`.
