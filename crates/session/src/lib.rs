@@ -96,7 +96,7 @@ pub use session::pending_reads::PendingReads;
 pub use session::{
     BULK_BYTES, HeldCommands, Host, Mode, OUTPUT_PAUSE_BYTES, PIPELINE_MAX, RingfortQuery, Session,
 };
-pub use standalone::{FinalSave, Persistence, SaveJob, Saves, Standalone, StopMode};
+pub use standalone::{BeginAppending, FinalSave, Persistence, SaveJob, Saves, Standalone, StopMode};
 
 #[cfg(test)]
 mod testing;

@@ -9,7 +9,7 @@ mod saves;
 mod shutdown;
 
 pub use persistence::{Persistence, StopMode};
-pub use saves::{SaveJob, Saves};
+pub use saves::{BeginAppending, SaveJob, Saves};
 pub use shutdown::FinalSave;
 
 use crate::clients::Clients;
@@ -60,15 +60,14 @@ impl Clients {
         self.standalone.get().is_none_or(|standalone| standalone.keeps_data)
     }
 
-    /// The number of commands so far that may have written, which includes all scripts.
-    pub fn writes(&self) -> u64 {
-        let totals = self.totals();
-        let writes = totals.used().filter(|(spec, _)| spec.is_write || spec.command.is_script());
-        writes.map(|(_, command)| command.calls).sum()
+    /// The saves of a single server; `None` in a cluster.
+    #[inline]
+    pub fn saves(&self) -> Option<&Saves> {
+        self.standalone.get().map(|standalone| &*standalone.saves)
     }
 
     pub(crate) fn save_state(&self) -> saves::SaveState {
-        self.standalone.get().map(|standalone| standalone.saves.state()).unwrap_or_default()
+        self.saves().map(Saves::state).unwrap_or_default()
     }
 
     /// Whether a command counts as unknown. The users' rights deny it too, which covers the fast path, scripts and the

@@ -3,7 +3,8 @@
 //! [`arguments`] sets Redis's arguments apart from Ringfort's. [`directives`] reads them and the files that they name, and
 //! [`options`] decides what each means here. The process then takes its [`folder`], opens its sockets ([`listen`]) and runs
 //! the node, perhaps as a [`daemon`]. It may [`load`] the [`redis_files`] at its start, and it [`save`]s them for the
-//! server of their [`origin`]. Its [`record`] tells those files from any that were put in their place.
+//! server of their [`origin`]. Its [`record`] tells those files from any that were put in their place. Append-only files
+//! are marked as [`stale`] while it runs.
 
 mod arguments;
 mod daemon;
@@ -17,6 +18,7 @@ mod origin;
 mod record;
 mod redis_files;
 mod save;
+mod stale;
 mod systemd;
 
 use std::collections::BTreeMap;
@@ -28,6 +30,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use parking_lot::Mutex;
 use ringfort_cluster::config::Config;
 use ringfort_engine::files::{self, PathContext as _};
 use ringfort_ring::NodeId;
@@ -127,8 +130,9 @@ fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyho
     // The sockets come first, so that a server whose port is taken leaves its folder as it is.
     let systemd = Systemd(options.notify_socket.clone());
     let starting = systemd.extend_timeout();
-    let load::Start { record, origin, load } = load::prepare(&options, &files, &folder, &notices)?;
-    let mut saver = Saver {
+    let load::Start { record, origin, load, has_unsaved_writes } =
+        load::prepare(&options, &files, &folder, &notices)?;
+    let saver = Saver {
         files,
         folder: folder.path.clone(),
         record,
@@ -136,6 +140,9 @@ fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyho
         notices: notices.clone(),
         systemd: systemd.clone(),
     };
+    let appends = options.persistence.appends;
+    let saves = Arc::new(saver.saves(options.persistence.clone(), has_unsaved_writes));
+    let saver = Arc::new(Mutex::new(saver));
     let bind =
         || TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("cannot listen on a free port of loopback");
     let ports = OwnPorts { client: bind()?, peer: bind()? };
@@ -149,6 +156,7 @@ fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyho
     let is_redis = options.defaults == Defaults::Redis;
     let announce = || {
         folder.begin_writes()?;
+        saver.lock().begin_writes(appends)?;
         // Fixtures wait for these words of Redis, on stdout or in the log.
         let line = format!("Ready to accept connections on {place}");
         notices.log(&line);
@@ -165,7 +173,7 @@ fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyho
         users: options.users,
         fsync: options.syncs_always,
         keeps_data: folder.is_kept(),
-        persistence: options.persistence,
+        saves,
         on_sigterm: options.on_sigterm,
         on_sigint: options.on_sigint,
         first_load: load,
@@ -184,7 +192,9 @@ fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyho
         rebuild: false,
         has_moved: true,
     };
-    let save: node::Save = Box::new(move |server, map, job, saves| saver.save(server, map, job, saves));
+    let saver = Arc::clone(&saver);
+    let save: node::Save =
+        Box::new(move |server, map, job, saves| saver.lock().save(server, map, job, saves));
     node::run_standalone(node, ports, standalone, save, announce, || {
         systemd.notify("STOPPING=1\n");
         drop((pid_file, socket_file));

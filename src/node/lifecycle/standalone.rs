@@ -21,7 +21,7 @@ use ringfort_net::stream::ClientSocket;
 use ringfort_proxy::server::{Handover, POPS_GRACE, ProxyOptions, Running, start_hosted};
 use ringfort_resp::{ErrorClass, level};
 use ringfort_session::clients::Clients;
-use ringfort_session::{FinalSave, Persistence, Saves, Standalone, StopMode};
+use ringfort_session::{FinalSave, Saves, Standalone, StopMode};
 use ringfort_wire::acl::{Change, DEFAULT_USER, OPEN_LINE, Request, User};
 use ringfort_wire::map::DurabilityStep;
 use ringfort_wire::{ClusterMap, MetaChange, PeerSecret};
@@ -61,7 +61,7 @@ pub(crate) struct StandaloneOptions {
     pub(crate) users: BTreeMap<String, User>,
     pub(crate) fsync: bool,
     pub(crate) keeps_data: bool,
-    pub(crate) persistence: Persistence,
+    pub(crate) saves: Arc<Saves>,
     /// What SIGTERM and SIGHUP save.
     pub(crate) on_sigterm: StopMode,
     pub(crate) on_sigint: StopMode,
@@ -117,12 +117,12 @@ pub(crate) fn run_standalone(
             let shutdown = Arc::new(Notify::new());
             let server =
                 OwnServer { shared: Arc::clone(&node.control.shared), inbox: Arc::clone(&inboxes[0]) };
-            let saves = saves::start(server, options.persistence.clone(), save)?;
-            let (proxy, handover) = start_proxy(&node, inboxes, &options, &saves, Arc::clone(&shutdown))?;
+            saves::start(server, Arc::clone(&options.saves), save)?;
+            let (proxy, handover) = start_proxy(&node, inboxes, &options, Arc::clone(&shutdown))?;
             let clients = Arc::clone(proxy.clients());
             services.proxy = Some(proxy);
             on_ready()?;
-            spawn_local(saves::save_when_due(saves, Arc::clone(&clients)));
+            spawn_local(saves::save_when_due(Arc::clone(&options.saves), Arc::clone(&clients)));
             // Tools need the cluster port. Without a TCP port, it would bypass the permissions of the Unix socket.
             if options.address.is_some() {
                 serve::accept_clients(&node, ports, inboxes)?;
@@ -304,7 +304,6 @@ fn start_proxy(
     Node { control, config, .. }: &Node,
     inboxes: &[Arc<Inbox>],
     options: &StandaloneOptions,
-    saves: &Arc<Saves>,
     shutdown: Arc<Notify>,
 ) -> anyhow::Result<(Running, Handover)> {
     let address = options.address.unwrap_or_else(|| SocketAddr::new(config.client.ip(), 0));
@@ -321,7 +320,7 @@ fn start_proxy(
         keeps_data: options.keeps_data,
         shown: options.shown.clone(),
         disabled: Arc::clone(&options.disabled),
-        saves: Arc::clone(saves),
+        saves: Arc::clone(&options.saves),
     };
     control.shared.clients.set_standalone(standalone(None));
     proxy.clients().set_standalone(standalone(Some(Box::new(move || shutdown.notify_one()))));

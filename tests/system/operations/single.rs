@@ -1,6 +1,7 @@
 //! `up --single` as a stand-in for `redis-server`.
 
 mod data;
+mod files;
 mod json;
 mod options;
 mod round_trips;

@@ -414,21 +414,19 @@ impl Info<'_> {
     }
 
     fn persistence(&self, out: &mut Lines<'_>) {
-        let keeps_data = self.clients.all().keeps_data();
+        let appends = self.clients.all().saves().is_none_or(|saves| saves.persistence.lock().appends);
         let saves = self.clients.all().save_state();
-        // Tools take 0 to mean that a restart loses nothing.
-        let unsaved = if keeps_data { 0 } else { self.clients.all().writes() };
         out.title("Persistence");
         out.lines(&[
             ("loading", &u8::from(self.host.map().is_none())),
             ("async_loading", &0),
-            ("rdb_changes_since_last_save", &unsaved),
+            ("rdb_changes_since_last_save", &saves.unsaved_changes),
             ("rdb_bgsave_in_progress", &u8::from(saves.is_in_progress())),
             ("rdb_last_save_time", &super::server::last_save_s(self.host, self.clients.all())),
             ("rdb_last_bgsave_status", &if saves.error.is_some() { "err" } else { "ok" }),
             ("rdb_last_bgsave_time_sec", &-1),
             ("rdb_current_bgsave_time_sec", &-1),
-            ("aof_enabled", &u8::from(keeps_data)),
+            ("aof_enabled", &u8::from(appends)),
             ("aof_rewrite_in_progress", &0),
             ("aof_rewrite_scheduled", &0),
             ("aof_last_rewrite_time_sec", &-1),

@@ -43,9 +43,13 @@ pub(crate) fn execute(
     Ok(())
 }
 
-/// The time of the last `ringfort backup` or SAVE, in seconds since 1970; 0 if there has been none.
+/// The time of a single server's last save, or of a cluster's last backup, in seconds since 1970; 0 if there has been none.
 pub(crate) fn last_save_s(host: &dyn Host, clients: &Clients) -> u64 {
-    host.map().map_or(0, |map| map.last_backup_s()).max(clients.save_state().saved_s)
+    match clients.saves() {
+        // Jobs copy the RDB file once this time changes, and the map gets its own before the file has its name.
+        Some(saves) => saves.state().saved_s,
+        None => host.map().map_or(0, |map| map.last_backup_s()),
+    }
 }
 
 /// Returns how many followers are sure to hold each committed write: a majority of the replicas, less the leader.

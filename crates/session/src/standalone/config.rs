@@ -7,6 +7,8 @@ use ringfort_wire::settings::failed;
 const SAVE: &str = "save";
 const APPENDONLY: &str = "appendonly";
 const APPENDFSYNC: &str = "appendfsync";
+const NO_COPY: &str =
+    "the append-only files cannot be copied while this server runs: send SAVE, and copy the RDB file";
 
 /// A CONFIG SET, divided by who obeys it.
 pub(crate) struct ConfigSet<'a> {
@@ -47,6 +49,8 @@ impl Standalone {
                 (APPENDONLY, word @ ("yes" | "no")) => wanted.appends = word == "yes",
                 (APPENDFSYNC, word @ ("always" | "everysec" | "no")) => set.fsync = Some(word == "always"),
                 (APPENDONLY | APPENDFSYNC, _) => return Err(refuse("no such value")),
+                // Redis's steps for a backup begin with this, and their job must fail instead of keeping a useless copy.
+                ("auto-aof-rewrite-percentage", "0") if wanted.appends => return Err(refuse(NO_COPY)),
                 // A cluster accepts the default of a fixed setting, but here that would name another file.
                 (name @ ("dbfilename" | "appendfilename" | "appenddirname"), _)
                     if self.shown.get(name) != Some(value) =>
@@ -61,5 +65,20 @@ impl Standalone {
         }
         set.persistence = (wanted != present).then_some(wanted);
         Ok(set)
+    }
+
+    /// Puts new values of `save` and `appendonly` into force.
+    ///
+    /// # Errors
+    /// The text of the error reply. Nothing has changed then.
+    pub(crate) fn set_persistence(&self, wanted: Persistence) -> Result<(), String> {
+        let mut present = self.saves.persistence.lock();
+        if let Some(begin) =
+            self.saves.begin_appending.as_ref().filter(|_| wanted.appends && !present.appends)
+        {
+            begin().map_err(|why| failed(APPENDONLY.as_bytes(), &why))?;
+        }
+        *present = wanted;
+        Ok(())
     }
 }

@@ -51,7 +51,7 @@ impl Persistence {
     }
 
     /// Whether a save point is reached after so many `seconds` and `changes` since the last save.
-    pub fn is_due(&self, seconds: u64, changes: u64) -> bool {
+    pub(super) fn is_due(&self, seconds: u64, changes: u64) -> bool {
         changes > 0 && self.points.iter().any(|point| seconds >= point.seconds && changes >= point.changes)
     }
 

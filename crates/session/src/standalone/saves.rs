@@ -8,14 +8,18 @@ use super::Persistence;
 use super::shutdown::ShutdownRequest;
 use parking_lot::{Condvar, Mutex};
 
+/// Readies the append-only files when CONFIG SET turns `appendonly` on, or says why it cannot.
+pub type BeginAppending = Box<dyn Fn() -> Result<(), String> + Send + Sync>;
+
 /// The saves of a process, numbered from 1.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Saves {
     state: Mutex<SaveState>,
     requested: Condvar,
     pub(super) shutdown: Mutex<Option<ShutdownRequest>>,
     /// The options in force, which CONFIG SET may change.
     pub persistence: Mutex<Persistence>,
+    pub(super) begin_appending: Option<BeginAppending>,
 }
 
 /// What one save has to do.
@@ -41,6 +45,9 @@ pub(crate) struct SaveState {
     pub(crate) error: Option<String>,
     /// When the last save has succeeded, in seconds since 1970.
     pub(crate) saved_s: u64,
+    /// The changes of keys, elements and functions that the RDB file may lack.
+    pub(crate) unsaved_changes: u64,
+    functions_version: Option<u64>,
 }
 
 impl SaveState {
@@ -59,16 +66,47 @@ impl SaveState {
 }
 
 impl Saves {
+    /// The saves of a server whose RDB file is from `saved_s`, in seconds since 1970, and lacks `unsaved_changes`.
+    pub fn new(
+        persistence: Persistence,
+        saved_s: u64,
+        unsaved_changes: u64,
+        begin_appending: BeginAppending,
+    ) -> Self {
+        Self {
+            state: Mutex::new(SaveState { saved_s, unsaved_changes, ..SaveState::default() }),
+            persistence: Mutex::new(persistence),
+            begin_appending: Some(begin_appending),
+            ..Self::default()
+        }
+    }
+
+    /// Counts applied `changes`, and one more if the function libraries have another version than at the last call.
+    pub fn count(&self, changes: u64, functions_version: u64) {
+        let mut state = self.state.lock();
+        let previous = state.functions_version.replace(functions_version);
+        state.unsaved_changes += changes + u64::from(previous.is_some_and(|it| it != functions_version));
+    }
+
+    /// Whether a save point is reached, so many `seconds` after the last save.
+    pub fn is_due(&self, seconds: u64) -> bool {
+        let changes = self.state.lock().unsaved_changes;
+        self.persistence.lock().is_due(seconds, changes)
+    }
+
     /// Waits for a request, and serves it by `save`, which returns the time in seconds since 1970.
     pub fn serve_next(&self, save: impl FnOnce() -> Result<u64, String>) {
         let mut state = self.state.lock();
         self.requested.wait_while(&mut state, |state| !state.is_in_progress());
         state.begun += 1;
+        // A change during the save may miss the file, so it counts for the next one.
+        let saved_changes = state.unsaved_changes;
         let outcome = parking_lot::MutexGuard::unlocked(&mut state, save);
         state.ended += 1;
         if let Ok(saved_s) = outcome {
             state.succeeded = state.ended;
             state.saved_s = saved_s;
+            state.unsaved_changes -= saved_changes;
         }
         state.error = outcome.err();
     }
@@ -128,5 +166,19 @@ mod tests {
         assert_eq!(saves.state().outcome(first), Some(Ok(())));
         assert_eq!(saves.state().outcome(second), Some(Err("full".to_owned())));
         assert!(!saves.state().is_in_progress() && saves.state().saved_s == 7);
+    }
+
+    #[test]
+    fn a_change_is_unsaved_until_a_later_save_succeeds() {
+        let saves = Saves::default();
+        saves.count(5, 1);
+        for (outcome, unsaved) in [(Err("full".to_owned()), 7), (Ok(1), 2)] {
+            saves.request();
+            saves.serve_next(|| {
+                saves.count(2, 1);
+                outcome
+            });
+            assert_eq!(saves.state().unsaved_changes, unsaved);
+        }
     }
 }

@@ -22,6 +22,7 @@ use super::options::Options;
 use super::origin::{self, Origin};
 use super::record::{self, LOADED_FILE, Record};
 use super::redis_files::{Chosen, RedisFile, RedisFiles};
+use super::stale;
 use crate::node::{self, FirstLoad};
 
 /// Where the data of a run comes from.
@@ -30,6 +31,8 @@ pub(super) struct Start {
     pub(super) origin: Origin,
     /// `None` if the server starts from its folder, or empty.
     pub(super) load: Option<Box<dyn FirstLoad>>,
+    /// Whether the last run has left writes in the folder that the files may lack.
+    pub(super) has_unsaved_writes: bool,
 }
 
 struct Load {
@@ -56,11 +59,13 @@ pub(super) fn prepare(
     let mut present = files.list(true, appends);
     let chosen = files.choose(appends).map_err(|error| with_cure(&error));
     let first_file = chosen.as_ref().ok().and_then(|chosen| chosen.as_ref()?.paths().first());
+    let first_file = first_file.filter(|path| RedisFile::examine(path, path).is_some());
     // An append-only file without an RDB base names no writer, but the RDB file beside it may.
-    let suggests_valkey = Origin::of(Some(&files.dump()), options.is_named_valkey).is_valkey;
-    let origin = Origin::of(first_file.map(PathBuf::as_path), suggests_valkey);
+    let of_dump = Origin::of(Some(&files.dump()), options.is_named_valkey);
+    let suggests_valkey = of_dump.is_valkey;
+    let origin = first_file.map_or(of_dump, |path| Origin::of(Some(path), suggests_valkey));
     if !options.uses_dir() && !loads_own_dump(options, files) {
-        return Ok(Start { record: Record::default(), origin, load: None });
+        return Ok(Start { record: Record::default(), origin, load: None, has_unsaved_writes: false });
     }
     if let Some(path) = files.passed_over().filter(|_| !appends) {
         notices.warn(&format!("{} is not loaded, because appendonly is off", path.display()));
@@ -71,13 +76,18 @@ pub(super) fn prepare(
         let changed: Vec<&RedisFile> = present.iter().filter(|file| record.lacks(file)).collect();
         if changed.is_empty() {
             check_not_deleted(&record, files, folder)?;
-            return Ok(Start { record, origin, load: None });
+            return Ok(Start { record, origin, load: None, has_unsaved_writes: !record::is_saved(folder) });
         }
         check_replacement(&changed, files, folder, options)?;
+    }
+    let chosen = chosen?;
+    if appends {
+        stale::check_unmarked(files).map_err(|error| with_cure(&error))?;
+    }
+    if let Some(folder) = used_folder {
         notices
             .note(&format!("the files of Redis have changed, and replace the data in {}", folder.display()));
     }
-    let chosen = chosen?;
     for file in &mut present {
         file.is_loaded =
             !options.skips_unsupported && chosen.as_ref().is_some_and(|it| files.includes(it, file));
@@ -97,7 +107,7 @@ pub(super) fn prepare(
             notices: notices.clone(),
         })
     });
-    Ok(Start { record, origin, load })
+    Ok(Start { record, origin, load, has_unsaved_writes: false })
 }
 
 /// Whether a bare `up --single` loads the RDB file. Any other file in its working directory belongs to another server.

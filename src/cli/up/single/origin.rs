@@ -58,6 +58,11 @@ impl Origin {
         }
     }
 
+    /// Whether the server has one append-only file, and would start empty beside a manifest.
+    pub(super) fn is_before_manifests(&self) -> bool {
+        !self.version.is_empty() && !self.is_from([7, 0])
+    }
+
     fn is_from(&self, major_and_minor: [u32; 2]) -> bool {
         self.version.split('.').map(|number| number.parse().unwrap_or(0)).ge(major_and_minor)
     }

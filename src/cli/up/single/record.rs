@@ -47,7 +47,7 @@ impl Record {
     /// That version has recorded only fingerprints, also of files that it has not loaded.
     fn of_version_0_5(json: &[u8]) -> Self {
         let fingerprints: BTreeMap<PathBuf, String> = serde_json::from_slice(json).unwrap_or_default();
-        let file = |(name, fingerprint)| RedisFile { name, fingerprint, modified: None, is_loaded: false };
+        let file = |(name, fingerprint)| RedisFile { name, fingerprint, ..RedisFile::default() };
         Self::new(fingerprints.into_iter().map(file).collect())
     }
 
@@ -67,7 +67,8 @@ impl Record {
     /// Whether `file` is new, has changed, or has been put back with the same content.
     pub(super) fn lacks(&self, file: &RedisFile) -> bool {
         let is_same = |known: &RedisFile| {
-            known.has_content_of(file) && known.modified.is_none_or(|time| Some(time) == file.modified)
+            known.has_content_of(file)
+                && known.modified.zip(file.modified).is_none_or(|(one, other)| one == other)
         };
         !self.files.iter().any(is_same)
     }
@@ -119,7 +120,12 @@ mod tests {
 
     fn dump(fingerprint: &str, modified_s: u64) -> RedisFile {
         let modified = Some(SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(modified_s));
-        RedisFile { name: "dump.rdb".into(), fingerprint: fingerprint.to_owned(), modified, is_loaded: true }
+        RedisFile {
+            name: "dump.rdb".into(),
+            fingerprint: fingerprint.to_owned(),
+            modified,
+            ..RedisFile::default()
+        }
     }
 
     #[test]

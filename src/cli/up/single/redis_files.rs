@@ -10,26 +10,31 @@ use anyhow::{Context as _, bail, ensure};
 use ringfort_rdb::payload::Checksum;
 use serde::{Deserialize, Serialize};
 
-use super::directives;
 use super::options::Options;
+use super::{directives, origin, stale};
 use ringfort_engine::files::{self, PathContext as _};
 
 /// Bytes at each end of a file that its fingerprint covers. An RDB file ends with a checksum of all its content.
 const SAMPLE_BYTES: u64 = 64 << 10;
 
-/// A file of Redis that is not empty.
-#[derive(Clone, Serialize, Deserialize)]
+/// A file of Redis that is not empty. A [mark](stale) does not count as part of it.
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct RedisFile {
     /// The path within `dir`.
     pub(super) name: PathBuf,
     /// The length and a checksum. Copying the file does not change this.
     pub(super) fingerprint: String,
+    /// `None` if the time says nothing about the content.
     pub(super) modified: Option<SystemTime>,
     /// Whether the server has loaded all of the file, or has written it.
     pub(super) is_loaded: bool,
+    /// Whether the server has kept a copy of the file.
+    #[serde(default)]
+    pub(super) is_kept: bool,
 }
 
 /// Where Redis has its files under the server's options.
+#[derive(Clone)]
 pub(super) struct RedisFiles {
     pub(super) dir: PathBuf,
     pub(super) dump_name: PathBuf,
@@ -48,17 +53,19 @@ pub(super) enum Chosen {
 pub(super) struct NextAppendOnly {
     /// The file with all data, in the RDB format.
     pub(super) base: PathBuf,
-    /// The other files with their content. The last one is the manifest.
+    /// The other files with their content. The last one is the manifest. Empty in the form of Redis before 7.0.
     pub(super) texts: Vec<(PathBuf, String)>,
 }
 
 impl RedisFile {
     /// Describes the file at `path`; `None` if there is none, or it is empty.
     pub(super) fn examine(name: &Path, path: &Path) -> Option<Self> {
-        let file = path.metadata().ok().filter(|file| file.is_file() && file.len() != 0)?;
+        let file = path.metadata().ok().filter(|file| file.is_file())?;
+        let len = file.len().checked_sub(stale::mark_len(path)).filter(|len| *len != 0)?;
         // A file that cannot be read is known by its length alone.
-        let fingerprint = format!("{} {:016x}", file.len(), checksum_of_ends(path, file.len()).unwrap_or(0));
-        Some(Self { name: name.to_owned(), fingerprint, modified: file.modified().ok(), is_loaded: false })
+        let fingerprint = format!("{len} {:016x}", checksum_of_ends(path, len).unwrap_or(0));
+        let modified = file.modified().ok().filter(|_| len == file.len());
+        Some(Self { name: name.to_owned(), fingerprint, modified, ..Self::default() })
     }
 
     pub(super) fn has_content_of(&self, other: &Self) -> bool {
@@ -94,10 +101,22 @@ impl RedisFiles {
     pub(super) fn list(&self, has_dump: bool, has_append_only: bool) -> Vec<RedisFile> {
         let mut names = Vec::from_iter(has_dump.then(|| self.dump_name.clone()));
         if has_append_only {
-            names.push(self.manifest_name());
-            names.extend(if self.has_old_form() { vec![self.old_name()] } else { self.part_names() });
+            names.extend(self.append_only_names());
         }
         names.iter().filter_map(|name| RedisFile::examine(name, &self.dir.join(name))).collect()
+    }
+
+    /// The paths within `dir` of the manifest and of the parts. Some may be missing or empty.
+    pub(super) fn append_only_names(&self) -> Vec<PathBuf> {
+        let parts = self.append_only_parts().ok().flatten().unwrap_or_default();
+        [self.manifest_name()].into_iter().chain(parts).collect()
+    }
+
+    /// Whether a single server has written all data of `file`, and of the append-only files if it is one of them.
+    pub(super) fn is_own(&self, file: &RedisFile) -> bool {
+        let mut parts = if file.name == self.dump_name { vec![file.clone()] } else { self.list(false, true) };
+        parts.retain(|part| part.name != self.manifest_name());
+        parts.iter().all(|part| origin::is_written_by_save(&self.dir.join(&part.name)))
     }
 
     /// Chooses as Redis does, except that `appendonly yes` without an append-only file takes the RDB file.
@@ -154,11 +173,11 @@ impl RedisFiles {
     }
 
     /// The single append-only file of Redis before 7.0.
-    fn old_name(&self) -> PathBuf {
+    pub(super) fn old_name(&self) -> PathBuf {
         self.append_file_name.as_str().into()
     }
 
-    fn has_old_form(&self) -> bool {
+    pub(super) fn has_old_form(&self) -> bool {
         self.append_only_parts().is_ok_and(|parts| parts == Some(vec![self.old_name()]))
     }
 
@@ -170,8 +189,12 @@ impl RedisFiles {
     fn manifest(&self) -> anyhow::Result<Option<Vec<String>>> {
         let path = self.dir.join(self.manifest_name());
         let parse = || {
-            parse_manifest(&directives::read_file(&path)?)
-                .with_context(|| format!("{} is damaged", path.display()))
+            let text = directives::read_file(&path)?;
+            let names = match text.strip_suffix(stale::line().as_bytes()) {
+                Some([]) => Ok(Vec::new()),
+                unmarked => parse_manifest(unmarked.unwrap_or(&text)),
+            };
+            names.with_context(|| format!("{} is damaged", path.display()))
         };
         file_len(&path)?.map(|_| parse()).transpose()
     }

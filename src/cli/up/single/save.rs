@@ -4,17 +4,22 @@
 //!
 //! # Invariants
 //! - No file is replaced that has appeared or changed since the server's load or its last save.
-//! - A file that the server has not loaded wholly is copied to a folder `unloaded-*` before it is replaced.
+//! - Before a file is replaced or marked, it is copied to a folder `unloaded-*` if the server has not loaded it wholly, and
+//!   else to `original-*` if another server has written it. That server may be unable to open the new file.
+//! - The server's append-only files are [marked](stale) whenever it takes writes.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use anyhow::Context as _;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::files::{self, PathContext as _};
-use ringfort_session::{SaveJob, Saves};
+use ringfort_rdb::payload::Checksum;
+use ringfort_session::{Persistence, SaveJob, Saves};
 use ringfort_toolkit::access::find::OWN_SERVER;
 use ringfort_transfer::backup::{self, ServerSave};
 use ringfort_wire::ClusterMap;
@@ -24,6 +29,7 @@ use super::notices::Notices;
 use super::origin::Origin;
 use super::record::{self, LOADED_FILE, Record};
 use super::redis_files::{RedisFile, RedisFiles};
+use super::stale;
 use super::systemd::Systemd;
 use crate::node::OwnServer;
 
@@ -46,6 +52,33 @@ struct NewFile {
 }
 
 impl Saver {
+    /// The state of the saves at the start. Nobody has counted the unsaved writes of an earlier run, so they are one change.
+    pub(super) fn saves(&self, persistence: Persistence, has_unsaved_writes: bool) -> Saves {
+        let dump = self.files.list(true, false).pop().filter(|dump| self.record.find(dump).is_some());
+        let saved = dump.and_then(|dump| dump.modified?.duration_since(UNIX_EPOCH).ok());
+        let (files, origin) = (self.files.clone(), self.origin.clone());
+        let begin_appending = move || match files.passed_over().filter(|_| !stale::is_marked(&files)) {
+            Some(path) => Err(not_loaded(&path)),
+            None => stale::mark(&files, &origin).map_err(|error| error.to_string()),
+        };
+        let saved_s = saved.unwrap_or_default().as_secs();
+        Saves::new(persistence, saved_s, has_unsaved_writes.into(), Box::new(begin_appending))
+    }
+
+    /// Must be called before the server takes a write.
+    ///
+    /// # Errors
+    /// The append-only files cannot be kept or marked.
+    pub(super) fn begin_writes(&mut self, appends: bool) -> anyhow::Result<()> {
+        // Without `appends`, the files of an earlier run become stale too. Any others may belong to another server.
+        let earlier = self.known_files(false, true).unwrap_or_default();
+        if appends || earlier.iter().any(|file| file.is_loaded) {
+            self.keep(&self.known_files(true, true)?)?;
+            stale::mark(&self.files, &self.origin)?;
+        }
+        Ok(())
+    }
+
     /// Does `job`.
     ///
     /// # Errors
@@ -59,7 +92,7 @@ impl Saver {
     ) -> anyhow::Result<()> {
         let started_us = SystemClock.now().boot_us;
         let _busy = job.is_final.then(|| self.systemd.extend_timeout());
-        self.replaced_files(job)?;
+        self.known_files(job.writes_dump, job.appends)?;
         let append_only = job.appends.then(|| self.files.next_append_only()).transpose()?;
         let base = append_only.as_ref().map(|next| next.base.clone());
         let names = job.writes_dump.then(|| self.files.dump_name.clone()).into_iter().chain(base);
@@ -77,15 +110,30 @@ impl Saver {
         for (name, text) in append_only.iter().flat_map(|next| &next.texts) {
             new_files.push(self.new_file(name)?.with_text(text)?);
         }
-        self.replace_files(&new_files, job)?;
-        if let Some(folder) = &self.folder {
-            // CONFIG SET may have changed `appendonly` since the start.
-            record::mark_appends(folder, job.appends.then(|| self.files.manifest_name()).as_deref())?;
+        if let Some((next, last)) = append_only.zip(new_files.last()).filter(|_| !job.is_final) {
+            let mark = if next.texts.is_empty() { stale::command() } else { stale::line() };
+            stale::append(&last.temporary.0, &mark)?;
+        }
+        if let Err(error) = self.replace_files(&new_files, job).and_then(|()| self.record_save(job)) {
+            // The server goes on after a failed SHUTDOWN, whose files may have their names already.
+            if job.is_final && job.appends && self.known_files(false, true).is_ok() {
+                stale::mark(&self.files, &self.origin)?;
+            }
+            return Err(error);
         }
         if job.is_final {
-            self.folder.as_deref().map_or(Ok(()), record::mark_saved)?;
             // The report says which servers can open the file, and what they need for that.
             written.report(&progress, started_us);
+        }
+        Ok(())
+    }
+
+    fn record_save(&self, job: SaveJob) -> anyhow::Result<()> {
+        let Some(folder) = &self.folder else { return Ok(()) };
+        // CONFIG SET may have changed `appendonly` since the start.
+        record::mark_appends(folder, job.appends.then(|| self.files.manifest_name()).as_deref())?;
+        if job.is_final {
+            record::mark_saved(folder)?;
         }
         Ok(())
     }
@@ -104,23 +152,19 @@ impl Saver {
         Ok(NewFile { name: name.to_owned(), target, temporary })
     }
 
-    /// The records of the present files that `job` replaces. Fails if one of them is unknown.
-    fn replaced_files(&self, job: SaveJob) -> anyhow::Result<Vec<RedisFile>> {
+    /// The records of the present RDB file, append-only files, or both. Fails if one of them is unknown.
+    fn known_files(&self, has_dump: bool, has_append_only: bool) -> anyhow::Result<Vec<RedisFile>> {
         let known = |file: &RedisFile| {
-            let path = self.files.dir.join(&file.name);
-            let problem =
-                || format!("{} has data that this server has not loaded: move it away", path.display());
-            self.record.find(file).cloned().with_context(problem)
+            self.record.find(file).cloned().with_context(|| not_loaded(&self.files.dir.join(&file.name)))
         };
-        self.files.list(job.writes_dump, job.appends).iter().map(known).collect()
+        self.files.list(has_dump, has_append_only).iter().map(known).collect()
     }
 
     fn replace_files(&mut self, new_files: &[NewFile], job: SaveJob) -> anyhow::Result<()> {
         // Two servers may save to one name. On a file system without locks, the check alone must do.
         let dir = File::open(&self.files.dir).at("open", &self.files.dir)?;
         let _ = dir.lock();
-        let replaced = self.replaced_files(job)?;
-        self.keep_unloaded(&replaced)?;
+        self.keep(&self.known_files(job.writes_dump, job.appends)?)?;
         let is_new = |name: &PathBuf| new_files.iter().any(|file| file.name == *name);
         let mut old_parts = if job.appends { self.files.part_names() } else { Vec::new() };
         old_parts.retain(|name| !is_new(name));
@@ -141,22 +185,41 @@ impl Saver {
         Ok(old_parts.iter().try_for_each(|name| files::remove_if_present(&self.files.dir.join(name)))?)
     }
 
-    fn keep_unloaded(&self, replaced: &[RedisFile]) -> io::Result<()> {
-        let unloaded: Vec<&RedisFile> = replaced.iter().filter(|file| !file.is_loaded).collect();
-        let Some(last) = unloaded.last() else { return Ok(()) };
+    /// Copies those of the `replaced` files that have data which was not loaded, or that another server may need.
+    fn keep(&mut self, replaced: &[RedisFile]) -> io::Result<()> {
+        let is_needed = |file: &&RedisFile| !file.is_kept && !(file.is_loaded && self.files.is_own(file));
+        let needed: Vec<&RedisFile> = replaced.iter().filter(is_needed).collect();
+        let Some(last) = needed.last() else { return Ok(()) };
+        // The append-only files come last, and if they are loaded, nothing is missed in an RDB file beside them.
+        let is_loaded = last.is_loaded;
+        let prefix = if is_loaded { "original" } else { "unloaded" };
         // A name from the content makes a save that fails again and again use the same folder.
-        let folder = self.files.dir.join(format!("unloaded-{}", last.fingerprint.replace(' ', "-")));
-        for RedisFile { name, .. } in unloaded {
+        let mut content = Checksum::default();
+        needed.iter().for_each(|file| content.write(file.fingerprint.as_bytes()));
+        let folder = self.files.dir.join(format!("{prefix}-{:016x}", u64::from_le_bytes(content.to_bytes())));
+        let mut names: BTreeSet<PathBuf> = needed.iter().map(|file| file.name.clone()).collect();
+        if last.name != self.files.dump_name {
+            // Redis refuses a manifest that names a missing part, even if that was empty.
+            names.extend(self.files.part_names());
+        }
+        for name in names.iter().filter(|name| self.files.dir.join(name).is_file()) {
             let path = folder.join(name);
             let parent = files::folder_of(&path);
             files::create_folder(parent).at("create", parent)?;
             copy(&self.files.dir.join(name), &path)?;
             [parent, &folder, &self.files.dir].into_iter().try_for_each(files::sync)?;
         }
+        self.record.files.iter_mut().for_each(|file| file.is_kept |= names.contains(&file.name));
         let folder = folder.display();
-        self.notices
-            .warn(&format!("{folder} keeps the replaced files, whose data may not all have been loaded"));
-        Ok(())
+        match is_loaded {
+            true => {
+                self.notices.note(&format!("{folder} keeps the files of the previous server, as a way back"))
+            }
+            false => self
+                .notices
+                .warn(&format!("{folder} keeps the replaced files, whose data may not all have been loaded")),
+        }
+        self.write_record()
     }
 
     fn write_record(&mut self) -> io::Result<()> {
@@ -171,6 +234,10 @@ impl NewFile {
         file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).at("write", path)?;
         Ok(self)
     }
+}
+
+fn not_loaded(path: &Path) -> String {
+    format!("{} has data that this server has not loaded: move it away", path.display())
 }
 
 /// Copies a file durably. A hard link would not do: `cp backup.rdb dump.rdb` would change both files.

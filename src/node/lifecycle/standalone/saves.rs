@@ -7,7 +7,7 @@ use ringfort_engine::worker::shell::{Inbox, Input};
 use ringfort_net::process;
 use ringfort_net::stream::ClientSocket;
 use ringfort_session::clients::Clients;
-use ringfort_session::{FinalSave, Persistence, SaveJob, Saves};
+use ringfort_session::{FinalSave, SaveJob, Saves};
 use ringfort_wire::ClusterMap;
 use std::io;
 use std::net::TcpStream;
@@ -50,14 +50,7 @@ impl OwnServer {
 }
 
 /// Starts the thread. Nobody joins it, so that a stop need not wait for a save, which then leaves the previous file.
-pub(super) fn start(
-    server: OwnServer,
-    persistence: Persistence,
-    mut save: Save,
-) -> anyhow::Result<Arc<Saves>> {
-    let saves = Arc::new(Saves::default());
-    *saves.persistence.lock() = persistence;
-    let served = Arc::clone(&saves);
+pub(super) fn start(server: OwnServer, saves: Arc<Saves>, mut save: Save) -> anyhow::Result<()> {
     let mut save_once = move |saves: Arc<Saves>| {
         let job = saves.job();
         // The stop has paused only the main port, but the files must also have the writes of the cluster port.
@@ -85,32 +78,25 @@ pub(super) fn start(
     };
     let serve = move || {
         loop {
-            served.serve_next(|| save_once(Arc::clone(&served)));
+            saves.serve_next(|| save_once(Arc::clone(&saves)));
         }
     };
     std::thread::Builder::new().name("save".to_owned()).spawn(serve).context("cannot start a thread")?;
-    Ok(saves)
+    Ok(())
 }
 
-/// Requests a save whenever the writes of `clients` reach a save point. A save that fails also resets the count of writes.
+/// Requests a save whenever a save point is reached. After a save that has failed, the point's time starts again.
 pub(super) async fn save_when_due(saves: Arc<Saves>, clients: Arc<Clients>) {
     let mut saves_seen = 0;
     let mut saved_at = Instant::now();
-    let mut saved_writes = 0;
-    // The writes at the last check before a save, so that one which its files may lack counts for the next.
-    let mut idle_writes = 0;
     loop {
         tokio::time::sleep(SAVE_POINTS_POLL).await;
-        let writes = clients.writes();
         let Some(ended) = saves.ended() else { continue };
         if ended != saves_seen {
             saves_seen = ended;
             saved_at = Instant::now();
-            saved_writes = idle_writes;
         }
-        idle_writes = writes;
-        let is_due = saves.persistence.lock().is_due(saved_at.elapsed().as_secs(), writes - saved_writes);
-        if is_due && !FinalSave::is_requested(&clients) {
+        if saves.is_due(saved_at.elapsed().as_secs()) && !FinalSave::is_requested(&clients) {
             saves.request();
         }
     }

@@ -63,13 +63,14 @@ fn the_first_write_is_free_of_the_previous_limit() {
 
 #[test]
 fn the_data_is_kept_as_info_says() {
-    for (flags, kept) in [("", 1), ("--save", 0)] {
+    for (flags, kept) in [("", 1), ("--save --appendonly yes", 1), ("--save", 0)] {
         let place = Place::new();
         let (mut server, mut client) = place.serve(flags);
         assert_eq!(client.call("SET k 1"), OK);
-        assert!(client.call("INFO").contains(&format!("rdb_changes_since_last_save:{}", 1 - kept)));
+        assert!(client.call("INFO").contains("rdb_changes_since_last_save:1"));
+        let appends = u8::from(flags.contains("appendonly"));
         for mut client in [Client::connect(cluster_port(&client.call("RINGFORT MAP"))), client] {
-            assert!(client.call("INFO persistence").contains(&format!("aof_enabled:{kept}")));
+            assert!(client.call("INFO persistence").contains(&format!("aof_enabled:{appends}")));
         }
         server.stop();
         assert_eq!(place.serve(flags).1.call("EXISTS k"), format!(":{kept}\r\n"));
@@ -159,7 +160,8 @@ fn appendonly_chooses_an_old_file_whose_keys_do_not_expire_early() {
         let (server, mut client) = place.serve(flags);
         assert_eq!(["INCR k", "INCR due", "INCR gone"].map(|line| client.call(line)).concat(), replies);
         assert!(server.output().contains(warning), "{}", server.output());
-        assert_eq!(fs::read(place.path("appendonly.aof")).unwrap(), file);
+        let folder = if flags.is_empty() { place.path("") } else { place.kept_folder("original-") };
+        assert_eq!(fs::read(folder.join("appendonly.aof")).unwrap(), file);
     }
 }
 

@@ -8,6 +8,7 @@ use crate::support::process::Process;
 use ringfort_testing::redis::Redis;
 use rustix::process::Signal;
 use std::fs;
+use std::path::PathBuf;
 
 impl Place {
     /// Starts a server that must refuse, and returns what it says.
@@ -18,13 +19,17 @@ impl Place {
         server.output()
     }
 
-    /// The content of the file `name` in the only folder of files that were not loaded wholly.
-    fn unloaded(&self, name: &str) -> Vec<u8> {
+    /// The only folder of kept files whose name starts with `prefix`.
+    pub(super) fn kept_folder(&self, prefix: &str) -> PathBuf {
         let entries = fs::read_dir(self.path("")).expect("the folder exists").flatten();
         let folders: Vec<_> =
-            entries.filter(|it| it.file_name().to_string_lossy().starts_with("unloaded-")).collect();
+            entries.filter(|it| it.file_name().to_string_lossy().starts_with(prefix)).collect();
         assert_eq!(folders.len(), 1);
-        fs::read(folders[0].path().join(name)).expect("the file is kept")
+        folders[0].path()
+    }
+
+    pub(super) fn kept(&self, prefix: &str, name: &str) -> Vec<u8> {
+        fs::read(self.kept_folder(prefix).join(name)).expect("the file is kept")
     }
 }
 
@@ -99,7 +104,7 @@ fn a_file_that_is_not_loaded_wholly_outlives_the_save() {
     place.write("temp-ringfort-dump.rdb", b"of a save that has crashed");
     place.serve("--appendonly yes --skip-unsupported").0.stop();
     assert!(!place.path("temp-ringfort-dump.rdb").exists());
-    assert_eq!([place.unloaded("dump.rdb"), place.unloaded("appendonly.aof")], [dump(5), file]);
+    assert_eq!(["dump.rdb", "appendonly.aof"].map(|name| place.kept("unloaded-", name)), [dump(5), file]);
     fs::remove_dir_all(place.path("dump.ringfort")).unwrap();
     assert_eq!(place.serve("--appendonly yes").1.call("INCR k"), ":2\r\n");
 }
@@ -187,15 +192,4 @@ fn another_dbfilename_gets_no_outdated_append_only_files() {
     place.serve("--appendonly yes").0.stop();
     assert_eq!(other.serve(&renamed).1.call("INCR k"), ":2\r\n");
     assert!(place.refusal("--appendonly yes").contains("other.ringfort may have writes"));
-}
-
-#[test]
-fn save_brings_the_append_only_files_up_to_date_and_bgrewriteaof_is_refused() {
-    let (place, copy) = (Place::new(), Place::new());
-    let (_server, mut client) = place.serve("--appendonly yes");
-    assert_eq!(client.call("INCR k"), ":1\r\n");
-    assert!(client.call("BGREWRITEAOF").starts_with("-ERR"));
-    assert_eq!(client.call("SAVE"), OK);
-    fs::rename(place.path("appendonlydir"), copy.path("appendonlydir")).unwrap();
-    assert_eq!(copy.serve("--appendonly yes").1.call("INCR k"), ":2\r\n");
 }

@@ -24,7 +24,7 @@
 //! The shell then sends one buffer to each peer, link and client.
 
 use super::Core;
-use super::reporting::stats::record_commit_times;
+use super::reporting::stats::{count_changes, record_commit_times};
 use crate::clock::{Clock, Now};
 
 impl Core {
@@ -39,6 +39,7 @@ impl Core {
         self.execute_input(now);
         self.rounds.resume_long_work(&mut self.cx, &self.storage, &mut self.hubs, clock, now)?;
         let driven = self.run_rounds(clock, now)?;
+        count_changes(&self.cx, &driven);
         self.execute_waiting_reads(&driven, now);
         let had_room = self.cx.executed.has_room();
         // The lease may have ended while the reads were executed. One reading after the last of them serves them all.

@@ -4,6 +4,7 @@ use super::Reporting;
 use crate::clock::Now;
 use crate::shard::Group;
 use crate::worker::core::Context;
+use ringfort_store::Store;
 use std::sync::atomic::Ordering;
 
 /// The node's command count at one moment, from which the next rate is computed.
@@ -24,6 +25,17 @@ impl Reporting {
         let us = now.boot_us.saturating_sub(last.at_us).max(1);
         let rate = u128::from(commands - last.commands) * 1_000_000 / u128::from(us);
         cx.shared.commands_per_s.store(rate as u64, Ordering::Relaxed);
+    }
+}
+
+/// Passes the changes of the `driven` groups to the saves of a single server, before their replies are sent. Until it
+/// serves, they are dropped, because a load and a replay of the log are no news.
+#[inline]
+pub(crate) fn count_changes(cx: &Context, driven: &[u16]) {
+    let stores = driven.iter().filter_map(|&id| cx.groups.get(id)?.store());
+    let changes = stores.map(Store::take_change_count).sum();
+    if let Some((saves, map)) = cx.shared.clients.saves().zip(cx.view.cluster_map()) {
+        saves.count(changes, map.functions().version);
     }
 }
 
