@@ -38,7 +38,7 @@ pub(crate) fn execute(
             if let Some(standalone) = clients.standalone.get()
                 && let Some(wanted) = standalone.parse_config(&pairs_of(args))?.persistence
             {
-                *standalone.saves.persistence.lock() = wanted;
+                standalone.set_persistence(wanted)?;
             }
             out.ok();
         }
