@@ -42,7 +42,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let open = protected_mode::warning(&config.exposure().addresses)
         .filter(|_| !config.is_protected() && config.cluster.password_file.is_none());
     let warnings = [
-        ("protected_mode", open.or_else(|| config.lock_out_warning(&args.file))),
+        ("protected_mode", open.or_else(|| config.lock_out_warning())),
         ("maxmemory", config.maxmemory_warning()),
     ];
     let placed = warnings.into_iter().filter_map(|(key, text)| Some((Place::Cluster(key), text?)));

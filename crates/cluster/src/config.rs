@@ -9,8 +9,8 @@
 mod auto;
 mod hosts;
 mod implied_tags;
+mod keys;
 pub(crate) mod leaders;
-mod lost_partitions;
 mod mistakes;
 mod password;
 mod place;
@@ -31,15 +31,15 @@ mod write;
 
 pub use auto::OrAuto;
 pub use hosts::Hosts;
+pub use keys::{Change, Key, keys};
 pub use leaders::LEADERS_AUTO;
 pub use place::Place;
-pub use read::KEYS;
 pub use secret::read as read_peer_secret;
 pub use start_keys::StartKeys;
 pub use user_secret::UserSecret;
 pub use worker_ports::PortRoom;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use ringfort_net::front::Front;
@@ -69,8 +69,8 @@ pub(crate) const NAME_BYTES_MAX: usize = 64;
 /// Maximum length of a zone name.
 pub(crate) const ZONE_BYTES_MAX: usize = 64;
 
-/// Maximum weight of a node. Each unit of weight is 64 tokens, and the limit keeps the ring small.
-const WEIGHT_MAX: u32 = ringfort_ring::WEIGHT_MAX;
+/// Stands for a required address until it is read. No file can name it, because port 0 is refused.
+const NO_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// A cluster's configuration, as described by its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -103,8 +103,8 @@ pub struct ClusterConfig {
     /// Limit on the data of the whole cluster, counting replicas once, in bytes. 0 means no limit. `None` if the file
     /// lacks the key.
     pub maxmemory: Option<OrAuto<u64>>,
-    /// The eviction policy.
-    pub maxmemory_policy: Policy,
+    /// The eviction policy. `None` if the file lacks the key.
+    pub maxmemory_policy: Option<Policy>,
     /// Limits on replica moves, and the time after which an absent node is replaced.
     pub moving: Moving,
     /// File with the shared secret with which peers authenticate each other. Required if any address is not loopback. A
@@ -112,8 +112,9 @@ pub struct ClusterConfig {
     pub peer_secret_file: Option<PathBuf>,
     /// The I/O backend for client sockets. Processes need not agree on it.
     pub io: Io,
-    /// Whether only loopback clients are served while there is no password. CONFIG SET overrides it.
-    pub protected_mode: bool,
+    /// Whether only loopback clients are served while there is no password. CONFIG SET overrides it. `None` if the file
+    /// lacks the key, which counts as `true`.
+    pub protected_mode: Option<bool>,
     /// File with the first password of the user `default`. A relative path is relative to the config file's folder.
     pub password_file: Option<PathBuf>,
     /// [`LEADERS_AUTO`](leaders::LEADERS_AUTO), a node or a zone. Empty if the leaders are spread. `None` if the file lacks
@@ -125,6 +126,28 @@ pub struct ClusterConfig {
     pub is_sharded: Option<bool>,
     /// Whether `lost_partitions` is `"empty"`.
     pub empties_lost_partitions: bool,
+}
+
+impl Default for ClusterConfig {
+    fn default() -> Self {
+        Self {
+            name: String::new(),
+            partitions: None,
+            replicas: 3,
+            durability: Durability::Fsync,
+            maxmemory: None,
+            maxmemory_policy: None,
+            moving: Moving::default(),
+            peer_secret_file: None,
+            io: Io::default(),
+            protected_mode: None,
+            password_file: None,
+            leaders: None,
+            implied_tags: None,
+            is_sharded: None,
+            empties_lost_partitions: false,
+        }
+    }
 }
 
 /// What an acknowledged write survives.
@@ -156,22 +179,15 @@ impl Durability {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsConfig {
     /// PEM file with the server's certificate, followed by its intermediate certificates.
-    pub cert_file: FileKey,
+    pub cert_file: PathBuf,
     /// PEM file with the server's private key.
-    pub key_file: FileKey,
+    pub key_file: PathBuf,
     /// PEM file with the authorities that sign client certificates. Required unless `auth_clients` is `no`.
-    pub ca_file: Option<FileKey>,
+    pub ca_file: Option<PathBuf>,
     /// Whether clients must present a certificate.
     pub auth_clients: AuthClients,
-}
-
-/// A config key that names a file. A relative path is relative to the config file's folder.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FileKey {
-    /// The file's path.
-    pub path: PathBuf,
-    /// Line number of the key, starting at 1.
-    pub line: usize,
+    /// The key `only`. The addresses of the other sections already follow it.
+    pub is_only: bool,
 }
 
 /// The `[proxy]` section.
@@ -241,6 +257,27 @@ pub struct NodeConfig {
 }
 
 impl NodeConfig {
+    /// Returns a node with only the ports that it must have, and the defaults of the other keys.
+    pub fn new(id: NodeId, client: SocketAddr, peer: SocketAddr) -> Self {
+        Self {
+            id,
+            client,
+            tls_client: None,
+            worker_port: None,
+            tls_worker_port: None,
+            peer,
+            proxy: None,
+            tls_proxy: None,
+            sentinel: None,
+            tls_sentinel: None,
+            metrics: None,
+            hosts: Hosts::default(),
+            weight: 1,
+            zone: String::new(),
+            memory: 0,
+        }
+    }
+
     /// Returns the node's id, weight and zone as input for placement.
     pub fn spec(&self) -> NodeSpec {
         NodeSpec { id: self.id.clone(), weight: self.weight, zone: self.zone.clone() }
@@ -279,7 +316,10 @@ impl Config {
         let mut config = Self::parse(&text, &file)?;
         if let Some(folder) = path.parent() {
             let secret = config.cluster.peer_secret_file.iter_mut().chain(&mut config.cluster.password_file);
-            let tls = config.tls.iter_mut().flat_map(TlsConfig::paths);
+            let tls = config
+                .tls
+                .iter_mut()
+                .flat_map(|tls| [&mut tls.cert_file, &mut tls.key_file].into_iter().chain(&mut tls.ca_file));
             secret.chain(tls).for_each(|path| *path = folder.join(&path));
         }
         Ok(config)
@@ -312,7 +352,7 @@ impl Config {
         put(&mut bytes, &cluster.replicas.to_string());
         put(&mut bytes, cluster.durability.as_str());
         put(&mut bytes, &cluster.maxmemory.unwrap_or_default().to_string());
-        put(&mut bytes, cluster.maxmemory_policy.name());
+        put(&mut bytes, cluster.maxmemory_policy.unwrap_or_default().name());
         // Omit default values, so that the hash matches that of versions without these keys.
         if cluster.moving != Moving::default() {
             let Moving { bytes_per_s, at_once, down_after_s } = cluster.moving;
@@ -406,10 +446,6 @@ impl ConfigError {
         problems.dedup();
         let lines = problems.into_iter().map(|p| format!("{file}:{}: {}", p.line, p.text)).collect();
         Self { lines }
-    }
-
-    fn of_line(file: &Path, line: usize, text: String) -> Self {
-        Self::new(&file.display().to_string(), vec![read::Problem { line, text }])
     }
 
     fn of_file(file: &str, why: String) -> Self {

@@ -50,10 +50,10 @@ impl Restarts {
             restarts.compare(name, found.as_ref(), &StartKeys::of(config, file, None));
         }
         if restarts.changes("protected_mode")
-            && !config.names_protected_mode(file)
+            && !config.names_protected_mode()
             && settings::connect_without_password(status).next().is_some()
         {
-            restarts.surprises.extend(config.lock_out_warning(file));
+            restarts.surprises.extend(config.lock_out_warning());
         }
         if restarts.changes("peer_secret_file")
             && config.cluster.peer_secret_file.is_none()

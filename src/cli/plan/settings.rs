@@ -1,7 +1,5 @@
 //! The part of a plan that concerns the settings.
 
-use std::path::Path;
-
 use ringfort_cluster::config::{Config, Place};
 use ringfort_cluster::meta::plan::{Difference, NodeChange, Plan, Refusal};
 use ringfort_toolkit::access::client::AccessDenied;
@@ -41,7 +39,7 @@ impl SettingsPlan {
         status: &Status,
         mode: SettingsMode,
     ) -> Result<Self, Vec<Refusal>> {
-        let of_cluster_section = config.settings_of_cluster_section(Path::new(file));
+        let of_cluster_section = config.settings_of_cluster_section();
         if config.settings.is_empty() && of_cluster_section.is_empty() {
             return Ok(Self::default());
         }

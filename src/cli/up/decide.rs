@@ -10,7 +10,7 @@ use ringfort_wire::map::MapNode;
 use std::net::SocketAddr;
 
 use crate::cli::plan::fewer_partitions;
-use ringfort_cluster::config::{ClusterConfig, Config, Hosts, NodeConfig, OrAuto, Place, TlsConfig};
+use ringfort_cluster::config::{ClusterConfig, Config, Hosts, NodeConfig, OrAuto, Place};
 
 /// A config key whose new value is ignored, and the reason.
 pub(super) type Ignored = (Place, String);
@@ -35,7 +35,7 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>)
             "peer_secret_file takes effect when `ringfort up` starts again",
         );
     }
-    if now.protected_mode != new.protected_mode {
+    if now.protected_mode.unwrap_or(true) != new.protected_mode.unwrap_or(true) {
         new.protected_mode = now.protected_mode;
         ignore(
             Place::Cluster("protected_mode"),
@@ -46,7 +46,7 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>)
         new.io = now.io;
         ignore(Place::Cluster("io"), "io takes effect when `ringfort up` starts again");
     }
-    if paths(running.tls.as_ref()) != paths(file.tls.as_ref()) {
+    if running.tls != file.tls {
         ignore(Place::File, "[tls] takes effect when `ringfort up` starts again");
     }
     if running.proxy != file.proxy {
@@ -107,14 +107,6 @@ pub(super) fn keep_partitions(map: &ClusterMap, new: &mut ClusterConfig) -> Opti
     (is != was).then_some((Place::Cluster("partitions"), text))
 }
 
-/// Returns the TLS settings without their line numbers, so that moving a line does not count as a change.
-fn paths(tls: Option<&TlsConfig>) -> impl PartialEq {
-    tls.map(|tls| {
-        let ca = tls.ca_file.as_ref().map(|file| file.path.clone());
-        (tls.cert_file.path.clone(), tls.key_file.path.clone(), ca, tls.auth_clients)
-    })
-}
-
 /// What to start when the data folder already holds a cluster.
 pub(super) struct Start {
     /// The user's config, with the cluster's name and partitions in place of the file's.
@@ -161,21 +153,12 @@ pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(Socket
         let tls_client =
             member.tls_client.as_ref().and_then(|address| hosts.read("tls_client", address).ok());
         running.nodes.push(NodeConfig {
-            id: member.id.clone(),
-            client,
             tls_client,
-            worker_port: None,
-            tls_worker_port: None,
-            peer,
-            proxy: None,
-            tls_proxy: None,
-            sentinel: None,
-            tls_sentinel: None,
-            metrics: None,
             hosts,
             weight: member.weight,
             zone: member.zone.clone(),
             memory: member.memory,
+            ..NodeConfig::new(member.id.clone(), client, peer)
         });
     }
     // The merged config can be invalid, for example if a new node reuses a removed member's addresses. Then run only

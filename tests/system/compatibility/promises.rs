@@ -9,9 +9,11 @@ mod reports;
 mod running;
 mod simulated;
 
+use std::collections::BTreeSet;
+
 use clap::CommandFactory as _;
 use list::List;
-use ringfort_cluster::config::{Config, KEYS};
+use ringfort_cluster::config::{Config, keys};
 use ringfort_resp::commands;
 use ringfort_wire::settings::{self, Kind};
 
@@ -60,10 +62,11 @@ fn command_lines_stay() {
 #[test]
 fn keys_of_the_config_file_stay() {
     let mut list = List::new("config_file");
-    let (_, sections) = KEYS.split_first().expect("the first names the sections");
-    let empty: String = sections.iter().map(|(section, _)| format!("{section}\n")).collect();
+    let sections = BTreeSet::from_iter(keys().map(|key| key.section));
+    let empty: String = sections.iter().map(|section| format!("{section}\n")).collect();
     let missing = Config::parse(&empty, "x.toml").expect_err("some keys are required").to_string();
-    for (section, keys) in sections {
+    for section in sections {
+        let keys = Vec::from_iter(keys().filter(|key| key.section == section).map(|key| key.name));
         list.extend(keys.iter().map(|key| format!("{section} {key}")));
         let is_needed = |key: &&&str| missing.contains(&format!("key '{key}' is missing in {section}"));
         list.add(list::needs(section, keys.iter().filter(is_needed)));

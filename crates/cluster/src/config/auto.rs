@@ -6,6 +6,7 @@ use crate::meta::plan::split::Demand;
 use core::fmt;
 use ringfort_ring::PartitionCount;
 use ringfort_wire::settings::AUTO;
+use serde::{Serialize, Serializer};
 use toml::de::DeValue;
 
 /// The value of a key that may be `"auto"`, which is its default in a new cluster.
@@ -44,6 +45,15 @@ impl<T: fmt::Display> fmt::Display for OrAuto<T> {
         match self {
             Self::Auto => f.write_str(AUTO),
             Self::Fixed(value) => value.fmt(f),
+        }
+    }
+}
+
+impl<T: Serialize> Serialize for OrAuto<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Auto => serializer.serialize_str(AUTO),
+            Self::Fixed(value) => value.serialize(serializer),
         }
     }
 }

@@ -1,6 +1,5 @@
 //! Checks the manual against the code: config keys, defaults, settings and the values of limits.
 
-use super::read::KEYS;
 use super::*;
 use ringfort_wire::settings;
 use std::collections::BTreeMap;
@@ -41,8 +40,7 @@ fn keys() -> Vec<(&'static str, &'static str, &'static str)> {
 
 #[test]
 fn every_key_has_its_row_and_every_row_its_key() {
-    let mut known: Vec<_> =
-        KEYS[1..].iter().flat_map(|(of, keys)| keys.iter().map(|key| (*of, *key))).collect();
+    let mut known: Vec<_> = super::keys().map(|key| (key.section, key.name)).collect();
     let mut documented: Vec<_> = keys().into_iter().map(|(section, key, _)| (section, key)).collect();
     known.sort_unstable();
     documented.sort_unstable();
@@ -98,8 +96,9 @@ fn defaults_are_those_of_the_page() {
         if !default.contains("none") && !default.contains("with") {
             let text = file(None, Some((section, &format!("{key} = {value}"))));
             let mut given = Config::parse(&text, "x.toml").unwrap_or_else(|error| panic!("{key}: {error}"));
-            // The TLS section records line numbers, which the added line may have shifted.
-            given.tls.clone_from(&bare.tls);
+            // These keys also record that the file has them.
+            given.cluster.maxmemory_policy.take_if(|policy| *policy == Policy::default());
+            given.cluster.protected_mode.take_if(|is_on| *is_on);
             assert_eq!(given, bare, "{key} = {value} is not the default");
             checked += 1;
         }

@@ -1,16 +1,24 @@
 //! Host names in addresses. A [`SocketAddr`] in the config is where a process listens, which may differ from the
 //! address that it advertises.
 
+use super::values::{as_switch, is_loopback, port, printable, string};
 use super::{NodeConfig, ProxyConfig};
 use anyhow::Context as _;
 use ringfort_resolver::{LOOKUP_WAIT_MAX, resolver};
+use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use toml::de::DeValue;
 
 /// Maximum length of a host name (RFC 1035, 2.3.4).
 const HOST_BYTES_MAX: usize = 253;
+/// Maximum number of addresses in one list, as in Redis's `bind`.
+const LISTEN_MAX: usize = 16;
 /// The keys whose addresses are advertised to clients or peers.
 const ADVERTISED: [&str; 5] = ["client", "tls_client", "peer", "announce", "tls_announce"];
+
+/// A listen address, or `None` for a port that is off. An error continues a sentence that begins with the key.
+type Reading = Result<Option<SocketAddr>, String>;
 
 /// The hosts written in one section that differ from the IP address on which it listens.
 ///
@@ -24,10 +32,6 @@ pub struct Hosts {
 }
 
 impl Hosts {
-    pub(super) fn bound_to(bind: Option<IpAddr>) -> Self {
-        Self { bind, ..Self::default() }
-    }
-
     /// Whether the section listens at exactly the addresses that it has written.
     pub fn is_literal(&self) -> bool {
         self.bind.is_none() && self.by_key.is_empty()
@@ -39,20 +43,63 @@ impl Hosts {
         self.read_as(key, text, ADVERTISED.contains(&key))
     }
 
-    /// Like [`Self::read`], for a port of the node's `host`. It listens at `bind` whatever the key is.
-    pub(super) fn read_port(&mut self, key: &'static str, port: u16) -> Result<SocketAddr, String> {
-        let host = self.host().ok_or("names no host: add 'host' to this node, or write \"HOST:PORT\"")?;
-        let text = format!("{host}:{port}");
-        self.read_as(key, &text, true)
+    /// Reads a key whose value is `HOST:PORT`. Returns `None` if it switches the port off.
+    pub(super) fn read_address(&mut self, key: &'static str, value: &DeValue<'_>) -> Reading {
+        (as_switch(value) != Some(false)).then(|| self.read(key, &string(value)?)).transpose()
     }
 
-    /// Whether `key` listens at `bind` only because it was given as a port, and not as a whole address.
-    pub(super) fn is_bound_as_port(&self, key: &str) -> bool {
-        !ADVERTISED.contains(&key) && self.by_key.get(key).is_some_and(|host| !is_name(host))
+    /// Like [`Self::read_address`], but the value may be a port of the node's `host`, which listens at `bind`.
+    pub(super) fn read_port(&mut self, key: &'static str, value: &DeValue<'_>) -> Reading {
+        let number = match value {
+            _ if as_switch(value) == Some(false) => None,
+            DeValue::Integer(_) => Some(port(value)?),
+            _ => value.as_str().and_then(|text| text.strip_prefix(':').unwrap_or(text).parse().ok()),
+        };
+        let Some(port) = number else { return self.read_address(key, value) };
+        let host = self.host().ok_or("names no host: add 'host' to this node, or write \"HOST:PORT\"")?;
+        self.read_as(key, &format!("{host}:{port}"), true).map(Some)
+    }
+
+    /// Like [`Self::read_address`], but the value may be a list, whose further addresses go to `more`.
+    pub(super) fn read_list(
+        &mut self,
+        key: &'static str,
+        value: &DeValue<'_>,
+        more: &mut Vec<SocketAddr>,
+    ) -> Reading {
+        let DeValue::Array(list) = value else { return self.read_address(key, value) };
+        if !(1..=LISTEN_MAX).contains(&list.len()) {
+            return Err(format!("has {} addresses: give 1 to {LISTEN_MAX}", list.len()));
+        }
+        for item in list.iter() {
+            let text = string(item.get_ref())?;
+            let address = Self::default().read(key, &text)?;
+            if text.parse::<SocketAddr>().is_err() && !is_loopback(address) {
+                return Err(format!("has '{text}': a list takes IP addresses and localhost"));
+            }
+            more.push(address);
+        }
+        Ok(Some(more.remove(0)))
+    }
+
+    /// Returns the value with which `key` gets its addresses among `all`.
+    pub(super) fn write_port(
+        &self,
+        key: &str,
+        all: impl Iterator<Item = (&'static str, SocketAddr)>,
+    ) -> Json {
+        // Such a key listens at `bind` only if it is given as a port, and not as a whole address.
+        let is_bound = !ADVERTISED.contains(&key) && self.by_key.get(key).is_some_and(|host| !is_name(host));
+        match Vec::from_iter(all.filter(|(name, _)| *name == key).map(|(_, address)| address))[..] {
+            [] => json!(self.host.is_some().then_some(false)),
+            [address] if is_bound => json!(address.port()),
+            [address] => json!(self.written(key, address)),
+            ref list => json!(list),
+        }
     }
 
     fn read_as(&mut self, key: &'static str, text: &str, is_advertised: bool) -> Result<SocketAddr, String> {
-        let wrong = |why: &str| format!("is '{}': {why}", super::values::printable(text));
+        let wrong = |why: &str| format!("is '{}': {why}", printable(text));
         let malformed = || wrong("write HOST:PORT, for example 127.0.0.1:7001, [::1]:7001 or cache-1:7001");
         let (host, port) = text.rsplit_once(':').ok_or_else(malformed)?;
         let port: u16 = port.parse().map_err(|_| malformed())?;
@@ -84,6 +131,10 @@ impl Hosts {
         if let Some(host) = self.by_key.get(from).cloned() {
             self.by_key.insert(to, host);
         }
+    }
+
+    pub(super) fn forget(&mut self, key: &str) {
+        self.by_key.remove(key);
     }
 
     /// Returns the `HOST:PORT` written for a key that listens at `address`, or `None` if the file gives that IP address
@@ -208,7 +259,7 @@ impl ProxyConfig {
 
 /// Checks the key `host`, and returns it as it stands before `:PORT`. The error text is meant to follow the key's name.
 pub(super) fn parse_host(text: &str) -> Result<String, String> {
-    let wrong = |why: &str| Err(format!("is '{}': {why}", super::values::printable(text)));
+    let wrong = |why: &str| Err(format!("is '{}': {why}", printable(text)));
     match text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text).parse::<IpAddr>() {
         Ok(ip) if ip.is_unspecified() => {
             wrong("others must reach the node there; to listen on all addresses, add 'bind'")
@@ -255,7 +306,7 @@ mod tests {
             ("client", "127.0.0.1:1", Some("0.0.0.0"), "127.0.0.1:1"),
             ("metrics", "192.0.2.1:1", Some("0.0.0.0"), "192.0.2.1:1"),
         ] {
-            let mut hosts = Hosts::bound_to(bind.map(|ip| ip.parse().unwrap()));
+            let mut hosts = Hosts { bind: bind.map(|ip| ip.parse().unwrap()), ..Hosts::default() };
             let address = hosts.read(key, text).unwrap();
             assert_eq!([address.to_string(), hosts.written(key, address)], [listens, text]);
         }

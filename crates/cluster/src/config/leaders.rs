@@ -1,7 +1,6 @@
 //! The key `leaders`, which gathers the leaders on one node or in one zone.
 
 use super::Config;
-use super::values::printable;
 
 /// The value that names the first node while every node holds every partition, and otherwise spreads the leaders.
 pub const LEADERS_AUTO: &str = "auto";
@@ -12,18 +11,8 @@ impl Config {
         self.cluster.leaders.as_deref().unwrap_or(LEADERS_AUTO)
     }
 
-    /// Says what is wrong if `leaders` names neither a node nor a zone.
-    pub(super) fn leaders_problem(&self) -> Option<String> {
-        let name = self.first_leaders();
-        let is_known = ["", LEADERS_AUTO].contains(&name)
-            || self.nodes.iter().any(|node| node.id.0 == name || node.zone == name);
-        (!is_known).then(|| {
-            format!(
-                "'leaders' in [cluster] is '{}', which is no node and no zone of this file: name one, or write \"auto\", or \"\" \
-                 to spread the leaders",
-                printable(name)
-            )
-        })
+    pub(super) fn has_node_or_zone(&self, name: &str) -> bool {
+        self.nodes.iter().any(|node| node.id.0 == name || node.zone == name)
     }
 }
 

@@ -4,9 +4,9 @@
 use std::path::Path;
 
 use ringfort_ring::NodeId;
-use toml::de::{DeTable, DeValue};
+use toml::de::DeTable;
 
-use super::read::{Problem, line_of};
+use super::read::{Problem, Section};
 use super::{ConfigError, read_text};
 
 /// A location in a config file.
@@ -16,6 +16,8 @@ pub enum Place {
     File,
     /// A key of `[cluster]`.
     Cluster(&'static str),
+    /// A key of `[tls]`.
+    Tls(&'static str),
     /// A key of the `[[node]]` with this id.
     Node(NodeId, &'static str),
 }
@@ -25,7 +27,8 @@ impl ConfigError {
     /// is omitted, or no line if the section is missing too.
     pub fn at(path: &Path, problems: impl IntoIterator<Item = (Place, String)>) -> Self {
         let file = path.display().to_string();
-        let text = read_text(path).unwrap_or_default();
+        // A second reading of a named pipe would block.
+        let text = if path.is_file() { read_text(path).unwrap_or_default() } else { String::new() };
         let (mut placed, mut lines) = (Vec::new(), Vec::new());
         for (place, problem) in problems {
             match line(&text, &place) {
@@ -38,45 +41,24 @@ impl ConfigError {
     }
 }
 
-/// Whether the file at `path` has `key` in `[cluster]`.
-pub(super) fn is_in_cluster(path: &Path, key: &str) -> bool {
-    // A second reading of a named pipe would block.
-    let text = if path.is_file() { read_text(path).unwrap_or_default() } else { String::new() };
-    let Ok(root) = DeTable::parse(&text) else { return false };
-    let section = root.get_ref().iter().find(|(name, _)| name.get_ref() == "cluster");
-    let table = section.and_then(|(_, section)| section.get_ref().as_table());
-    table.is_some_and(|table| table.iter().any(|(name, _)| name.get_ref() == key))
-}
-
 fn line(text: &str, place: &Place) -> Option<usize> {
-    let root = DeTable::parse(text).ok()?;
-    let find = |table: &DeTable<'_>, name: &str| {
-        let (_, value) = table.iter().find(|(key, _)| key.get_ref() == name)?;
-        Some(line_of(text, value.span().start))
-    };
-    let section = |name: &str| root.get_ref().iter().find(|(key, _)| key.get_ref() == name);
+    let table = DeTable::parse(text).ok()?;
+    let root = Section::root(text, table.get_ref());
+    let section = |name| root.child(name, root.get(name)?);
+    let line_in = |name, key: &str| section(name).map(|it| it.line_of(key).unwrap_or(it.line));
     match place {
         Place::File => None,
-        Place::Cluster(key) => {
-            // A key of `[settings]` overrides the one of `[cluster]`.
-            let settings = section("settings").and_then(|(_, value)| value.get_ref().as_table());
-            if let Some(line) = settings.and_then(|table| find(table, &key.replace('_', "-"))) {
-                return Some(line);
-            }
-            let (name, value) = section("cluster")?;
-            let key = value.get_ref().as_table().and_then(|table| find(table, key));
-            key.or_else(|| Some(line_of(text, name.span().start)))
-        }
+        // A key of `[settings]` overrides the one of `[cluster]`.
+        Place::Cluster(key) => section("settings")
+            .and_then(|it| it.line_of(&key.replace('_', "-")))
+            .or_else(|| line_in("cluster", key)),
+        Place::Tls(key) => line_in("tls", key),
         Place::Node(id, key) => {
-            let (_, list) = section("node")?;
-            let DeValue::Array(list) = list.get_ref() else { return None };
-            let node = list.iter().find_map(|node| {
-                let table = node.get_ref().as_table()?;
-                let has_id = |value: &DeValue<'_>| value.as_str() == Some(id.0.as_str());
-                let is_it = table.iter().any(|(key, value)| key.get_ref() == "id" && has_id(value.get_ref()));
-                is_it.then_some(table)
-            })?;
-            find(node, key).or_else(|| find(node, "id"))
+            let mut nodes =
+                root.get("node")?.get_ref().as_array()?.iter().filter_map(|it| root.child("node", it));
+            let node =
+                nodes.find(|node| node.get("id").is_some_and(|it| it.get_ref().as_str() == Some(&id.0)))?;
+            node.line_of(key).or_else(|| node.line_of("id"))
         }
     }
 }

@@ -3,9 +3,7 @@
 //! A new cluster forms with them. Later only `ringfort apply`, or saving the file under `ringfort up`, sets them.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use ringfort_store::Policy;
 use ringfort_wire::settings::{
     self, CLIENT_OUTPUT_BUFFER_LIMIT, Kind, MAXMEMORY, MAXMEMORY_POLICY, Meaning, PROTECTED_MODE,
     REQUIREPASS, Setting, meaning,
@@ -13,8 +11,8 @@ use ringfort_wire::settings::{
 use toml::de::{DeTable, DeValue};
 
 use super::read::{Problem, line_of, nearest};
-use super::values::{kind, memory, printable, seconds};
-use super::{Config, OrAuto, place};
+use super::values::{kind, maxmemory, memory, printable, seconds};
+use super::{Config, keys};
 
 const NO_PASSWORDS: &str =
     "the file holds no password: use 'password_file' in [cluster], or `ringfort users`";
@@ -32,7 +30,10 @@ impl Config {
     pub(crate) fn first_settings(&self, level: u16) -> SettingValues {
         let mut values = SettingValues::from([
             (MAXMEMORY.to_owned(), self.cluster.maxmemory.unwrap_or_default().to_string()),
-            (MAXMEMORY_POLICY.to_owned(), self.cluster.maxmemory_policy.name().to_owned()),
+            (
+                MAXMEMORY_POLICY.to_owned(),
+                self.cluster.maxmemory_policy.unwrap_or_default().name().to_owned(),
+            ),
         ]);
         values.extend(self.settings.clone());
         values.retain(|name, value| find(name).is_some_and(|setting| setting.level_of(value) <= level));
@@ -41,37 +42,25 @@ impl Config {
 
     /// Whether protected mode is on, unless the cluster has that setting.
     pub fn is_protected(&self) -> bool {
-        self.settings.get(PROTECTED_MODE).map_or(self.cluster.protected_mode, |value| value == "yes")
+        let of_settings = self.settings.get(PROTECTED_MODE).map(|value| value == "yes");
+        of_settings.or(self.cluster.protected_mode).unwrap_or(true)
     }
 
-    /// Whether `file`, from which this config was loaded, turns protected mode on or off in either section.
-    pub fn names_protected_mode(&self, file: &Path) -> bool {
-        !self.cluster.protected_mode
-            || self.settings.contains_key(PROTECTED_MODE)
-            || place::is_in_cluster(file, "protected_mode")
+    /// Whether the file turns protected mode on or off in either section.
+    pub fn names_protected_mode(&self) -> bool {
+        self.cluster.protected_mode.is_some() || self.settings.contains_key(PROTECTED_MODE)
     }
 
-    /// The settings that `file` states by a key of `[cluster]`, and that `[settings]` does not override.
-    pub fn settings_of_cluster_section(&self, file: &Path) -> SettingValues {
+    /// The settings that the file states by a key of `[cluster]`, and that `[settings]` does not override.
+    pub fn settings_of_cluster_section(&self) -> SettingValues {
         let cluster = &self.cluster;
-        let protected = if cluster.protected_mode { "yes" } else { "no" };
         let all = [
-            (MAXMEMORY, cluster.maxmemory.unwrap_or_default().to_string(), settings::AUTO.to_owned()),
-            (
-                MAXMEMORY_POLICY,
-                cluster.maxmemory_policy.name().to_owned(),
-                Policy::default().name().to_owned(),
-            ),
-            (PROTECTED_MODE, protected.to_owned(), "yes".to_owned()),
+            (MAXMEMORY, cluster.maxmemory.map(|it| it.to_string())),
+            (MAXMEMORY_POLICY, cluster.maxmemory_policy.map(|it| it.name().to_owned())),
+            (PROTECTED_MODE, cluster.protected_mode.map(|is_on| if is_on { "yes" } else { "no" }.to_owned())),
         ];
-        all.into_iter()
-            .filter(|(name, ..)| !self.settings.contains_key(*name))
-            // A config does not remember whether a default was written out.
-            .filter(|(name, value, default)| {
-                value != default || place::is_in_cluster(file, &name.replace('-', "_"))
-            })
-            .map(|(name, value, _)| (name.to_owned(), value))
-            .collect()
+        let own = all.into_iter().filter(|(name, _)| !self.settings.contains_key(*name));
+        own.filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
     }
 }
 
@@ -114,9 +103,9 @@ fn add(values: &mut SettingValues, key: &str, value: &DeValue<'_>) -> Result<(),
 
 fn unknown(key: &str) -> String {
     let names: Vec<&str> = storable().map(|setting| setting.name).collect();
-    let section = super::KEYS[1..].iter().find(|(_, keys)| keys.contains(&key));
+    let section = keys().find(|it| it.name == key).map(|it| it.section);
     let hint = match (section, nearest(key, &names)) {
-        (Some((section, _)), _) => format!("it belongs in {section}"),
+        (Some(section), _) => format!("it belongs in {section}"),
         (None, Some(name)) => format!("did you mean '{name}'?"),
         (None, None) => "Ringfort has no such setting".to_owned(),
     };
@@ -129,7 +118,7 @@ fn parse(setting: &Setting, value: &DeValue<'_>) -> Result<String, String> {
         return Err(format!("is refused, because {NO_PASSWORDS}"));
     }
     let text = match (setting.kind, value) {
-        (Kind::Memory, _) if setting.name == MAXMEMORY => OrAuto::read(value, memory)?.to_string(),
+        (Kind::Memory, _) if setting.name == MAXMEMORY => maxmemory(value)?.to_string(),
         (Kind::Memory, _) => memory(value)?.to_string(),
         (Kind::Bool, DeValue::Boolean(is_on)) => if *is_on { "yes" } else { "no" }.to_owned(),
         (Kind::Bool, _) => match text_of(value)?.to_ascii_lowercase().as_str() {
@@ -256,11 +245,9 @@ mod tests {
 
     #[test]
     fn only_written_keys_of_the_cluster_section_state_a_setting() {
-        let folder = ringfort_testing::TempFolder::new();
         let text =
             LOCAL_TOML.replace("\nmaxmemory =", "\n# maxmemory =") + "[settings]\nprotected-mode = true";
-        let path = folder.write("x.toml", &text);
-        let stated = Config::load(&path).unwrap().settings_of_cluster_section(&path);
+        let stated = Config::parse(&text, "x.toml").unwrap().settings_of_cluster_section();
         assert_eq!(Vec::from_iter(stated.into_keys()), [MAXMEMORY_POLICY]);
     }
 

@@ -1,6 +1,6 @@
 //! The keys that a process reads only at its start, so that `ringfort plan` can tell which processes need a restart.
 
-use super::{Config, NodeConfig};
+use super::{Change, Config, Key, NodeConfig};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::{Path, absolute};
@@ -25,34 +25,27 @@ impl StartKeys {
             Some(node) => node.tls_client.is_some() || node.tls_proxy.is_some(),
             None => config.proxy.as_ref().is_some_and(|proxy| proxy.tls_listen.is_some()),
         };
-        let needs_restart = |section: &str, key: &str| match section {
-            "[cluster]" => matches!(key, "io" | "protected_mode" | "peer_secret_file"),
-            "[settings]" => false,
+        let is_read = |key: &Key| match key.section {
             "[tls]" => has_tls,
-            "[proxy]" => node.is_none_or(|node| key == "cluster" && node.proxy.or(node.tls_proxy).is_some()),
-            _ => !matches!(key, "id" | "host" | "weight" | "zone" | "memory"),
+            "[proxy]" => {
+                node.is_none_or(|node| key.name == "cluster" && node.proxy.or(node.tls_proxy).is_some())
+            }
+            _ => true,
         };
         let mut own = Config { nodes: Vec::from_iter(node.cloned()), ..config.clone() };
         own.cluster.peer_secret_file = config.peer_secret_path();
-        // The written form has one line for each key, and is the same however the file spells a value or a default.
-        let text = own.to_toml();
-        let mut keys = Vec::new();
-        let mut section = "";
-        for line in text.lines() {
-            match line.split_once(" = ") {
-                None => section = line,
-                Some((key, value)) if value != "false" && needs_restart(section, key) => {
-                    let path = serde_json::from_str::<String>(value).ok().filter(|_| key.ends_with("_file"));
-                    let hashes = match path {
-                        Some(path) => hashes_of_path(Path::new(&path), file),
-                        None => [hash(value.as_bytes())].into(),
-                    };
-                    keys.push(StartKey { name: format!("{section} {key}"), hashes });
-                }
-                Some(_) => {}
-            }
-        }
-        Self(keys)
+        own.cluster.protected_mode.get_or_insert(true);
+        // A port that is switched off is the same as one that is omitted.
+        let values = own.sections().into_iter().flatten().filter(|(_, value)| *value != false);
+        let keys =
+            values.filter(|(key, _)| key.change == Change::Restart && is_read(key)).map(|(key, value)| {
+                let hashes = match value.as_str().filter(|_| key.name.ends_with("_file")) {
+                    Some(path) => hashes_of_path(Path::new(path), file),
+                    None => [hash(value.to_string().as_bytes())].into(),
+                };
+                StartKey { name: format!("{} {}", key.section, key.name), hashes }
+            });
+        Self(keys.collect())
     }
 
     /// Returns the keys that only one side has, or that have different values.

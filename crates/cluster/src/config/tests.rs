@@ -74,7 +74,7 @@ fn built_in_file_is_three_nodes_and_a_proxy() {
     assert!(config.nodes.iter().all(|node| node.proxy.is_some()));
     assert_eq!(config.cluster.durability, Durability::Fsync);
     assert_eq!(config.cluster.maxmemory, Some(OrAuto::Auto));
-    assert_eq!(config.cluster.maxmemory_policy, Policy::NoEviction);
+    assert_eq!(config.cluster.maxmemory_policy, Some(Policy::NoEviction));
     assert_eq!(config.proxy.unwrap().listen, "127.0.0.1:6379".parse().unwrap());
     let clients: Vec<String> =
         config.nodes.iter().map(|node| format!("{} {}", node.id, node.client)).collect();
@@ -87,7 +87,7 @@ fn defaults_of_the_built_in_file_are_the_defaults_of_the_code() {
     let nodes = &LOCAL_TOML[LOCAL_TOML.find("\n[proxy]").unwrap()..];
     let bare = Config::parse(&format!("[cluster]\nname = 'demo'{nodes}"), "bare.toml").unwrap();
     let formed = |config: &Config| crate::meta::form::first_map(config, 1, &[]).unwrap();
-    assert!(bare.cluster.protected_mode && bare.hash() == local.hash());
+    assert!(bare.is_protected() && bare.hash() == local.hash());
     assert_eq!(formed(&bare), formed(&local));
 }
 
@@ -125,8 +125,8 @@ fn one_clear_line_for_each_mistake() {
         (
             "weight = 1",
             "colour = 1",
-            "x.toml:12: unknown key 'colour' in [[node]]; keys: id, host, client, tls_client, worker_port, tls_worker_port, \
-             peer, proxy, tls_proxy, sentinel, tls_sentinel, metrics, bind, weight, zone, memory",
+            "x.toml:12: unknown key 'colour' in [[node]]; keys: id, host, bind, client, tls_client, worker_port, tls_worker_port, \
+             peer, proxy, tls_proxy, sentinel, tls_sentinel, metrics, weight, zone, memory",
         ),
         (
             "weight = 1",
@@ -378,7 +378,7 @@ fn hash_changes_with_each_membership_value() {
         |c| c.cluster.durability = Durability::Buffered,
         |c| c.cluster.maxmemory = Some(OrAuto::Fixed(0)),
         |c| c.nodes[0].memory = 1 << 30,
-        |c| c.cluster.maxmemory_policy = Policy::AllKeysLru,
+        |c| c.cluster.maxmemory_policy = Some(Policy::AllKeysLru),
         |c| c.cluster.moving.at_once = 9,
         |c| c.nodes[0].id.0.push('x'),
         |c| c.nodes[0].client.set_port(1),
@@ -438,9 +438,9 @@ fn relative_paths_count_from_the_folder_of_the_file() {
     let config = Config::load(&folder.write("x.toml", &text)).unwrap();
     assert_eq!(config.cluster.peer_secret_file, Some(folder.0.join("peer.secret")));
     let tls = config.tls.unwrap();
-    assert_eq!(tls.cert_file, FileKey { path: folder.0.join("a.crt"), line: 6 });
-    assert_eq!(tls.key_file.path, Path::new("/b.key"));
-    assert_eq!(tls.ca_file.unwrap().path, folder.0.join("c/ca.crt"));
+    assert_eq!(tls.cert_file, folder.0.join("a.crt"));
+    assert_eq!(tls.key_file, Path::new("/b.key"));
+    assert_eq!(tls.ca_file.unwrap(), folder.0.join("c/ca.crt"));
 }
 
 mod tls {

@@ -1,43 +1,8 @@
 //! Loads the certificate and key files named in `[tls]`.
 
-use super::{Config, ConfigError, FileKey, TlsConfig};
+use super::{Config, ConfigError, Place};
 use ringfort_net::tls::{Tls, TlsFile, TlsFiles};
-use std::path::{Path, PathBuf};
-
-impl TlsConfig {
-    /// Returns the keys that name files.
-    pub(super) fn keys(&mut self) -> impl Iterator<Item = &mut FileKey> {
-        let Self { cert_file, key_file, ca_file, .. } = self;
-        [Some(cert_file), Some(key_file), ca_file.as_mut()].into_iter().flatten()
-    }
-
-    /// Returns the paths of the certificate, key and authority files.
-    pub(super) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
-        self.keys().map(|key| &mut key.path)
-    }
-
-    /// Reads and validates the files. `config_file` is used only in errors.
-    ///
-    /// # Errors
-    /// A file is unreadable or invalid. The message names its config key and line.
-    fn load(&self, config_file: &Path) -> Result<Tls, ConfigError> {
-        let path = |key: &FileKey| key.path.clone();
-        let files = TlsFiles {
-            cert: path(&self.cert_file),
-            key: path(&self.key_file),
-            ca: self.ca_file.as_ref().map(path),
-            auth_clients: self.auth_clients,
-        };
-        Tls::load(files).map_err(|error| {
-            let (name, line) = match error.file {
-                TlsFile::Cert => ("cert_file", self.cert_file.line),
-                TlsFile::Key => ("key_file", self.key_file.line),
-                TlsFile::Ca => ("ca_file", self.ca_file.as_ref().map_or(1, |key| key.line)),
-            };
-            ConfigError::of_line(config_file, line, format!("'{name}' in [tls]: {error}"))
-        })
-    }
-}
+use std::path::Path;
 
 impl Config {
     /// Whether the tools reach the nodes only by TLS.
@@ -49,8 +14,22 @@ impl Config {
     /// in errors.
     ///
     /// # Errors
-    /// A file is unreadable or invalid.
+    /// A file is unreadable or invalid. The message names its config key and line.
     pub fn load_tls(&self, config_file: &Path) -> Result<Option<Tls>, ConfigError> {
-        self.tls.as_ref().map(|tls| tls.load(config_file)).transpose()
+        let Some(tls) = self.tls.clone() else { return Ok(None) };
+        let files = TlsFiles {
+            cert: tls.cert_file,
+            key: tls.key_file,
+            ca: tls.ca_file,
+            auth_clients: tls.auth_clients,
+        };
+        Tls::load(files).map(Some).map_err(|error| {
+            let key = match error.file {
+                TlsFile::Cert => "cert_file",
+                TlsFile::Key => "key_file",
+                TlsFile::Ca => "ca_file",
+            };
+            ConfigError::at(config_file, [(Place::Tls(key), format!("'{key}' in [tls]: {error}"))])
+        })
     }
 }

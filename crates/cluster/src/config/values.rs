@@ -7,14 +7,13 @@ use std::path::PathBuf;
 use ringfort_net::logging::{Format, check_levels};
 use ringfort_net::sockets::Io;
 use ringfort_net::tls::AuthClients;
-use ringfort_ring::{ImpliedTags, PartitionCount};
+use ringfort_ring::{ImpliedTags, NodeId, PartitionCount, WEIGHT_MAX};
 use ringfort_store::Policy;
 use toml::de::DeValue;
 
-use super::{Durability, Hosts, NAME_BYTES_MAX, OrAuto, WEIGHT_MAX, ZONE_BYTES_MAX};
+use super::hosts::parse_host;
+use super::{Durability, Hosts, NAME_BYTES_MAX, OrAuto, ZONE_BYTES_MAX};
 
-/// Maximum number of addresses in one list, as in Redis's `bind`.
-const LISTEN_MAX: usize = 16;
 /// Minimum `move_rate`, in bytes per second. Below it, moving a partition of a few hundred MB takes minutes.
 const MOVE_RATE_MIN: u64 = 1 << 20;
 /// Maximum `move_rate`. It is faster than any network, and keeps sums small.
@@ -53,26 +52,12 @@ pub(super) fn zone(value: &DeValue<'_>) -> Result<String, String> {
     Ok(text)
 }
 
-/// Parses one address or a list. Returns the first address and appends the others to `more`.
-pub(super) fn listens(
-    key: &'static str,
-    value: &DeValue<'_>,
-    hosts: &mut Hosts,
-    more: &mut Vec<SocketAddr>,
-) -> Result<SocketAddr, String> {
-    let DeValue::Array(list) = value else { return hosts.read(key, &string(value)?) };
-    if !(1..=LISTEN_MAX).contains(&list.len()) {
-        return Err(format!("has {} addresses: give 1 to {LISTEN_MAX}", list.len()));
-    }
-    for item in list.iter() {
-        let text = string(item.get_ref())?;
-        let address = Hosts::default().read(key, &text)?;
-        if text.parse::<SocketAddr>().is_err() && !is_loopback(address) {
-            return Err(format!("has '{text}': a list takes IP addresses and localhost"));
-        }
-        more.push(address);
-    }
-    Ok(more.remove(0))
+pub(super) fn node_id(value: &DeValue<'_>) -> Result<NodeId, String> {
+    name(value).map(NodeId)
+}
+
+pub(super) fn host(value: &DeValue<'_>) -> Result<String, String> {
+    parse_host(&string(value)?)
 }
 
 pub(super) fn announced(value: &DeValue<'_>) -> Result<String, String> {
@@ -89,36 +74,36 @@ pub(super) fn ip(value: &DeValue<'_>) -> Result<IpAddr, String> {
 }
 
 pub(super) fn port(value: &DeValue<'_>) -> Result<u16, String> {
-    let port = integer(value)?;
-    u16::try_from(port)
-        .ok()
-        .filter(|port| *port != 0)
-        .ok_or_else(|| format!("is {port}: use a port from 1 to 65535"))
+    integer_that(value, |port| *port != 0, "a port from 1 to 65535")
 }
 
-/// Parses a non-empty file path.
+/// Parses a path that may be empty, for no file.
+pub(super) fn any_file(value: &DeValue<'_>) -> Result<Option<PathBuf>, String> {
+    string(value).map(|path| (!path.is_empty()).then(|| path.into()))
+}
+
 pub(super) fn file(value: &DeValue<'_>) -> Result<PathBuf, String> {
-    match string(value)? {
-        path if path.is_empty() => Err("is empty: name a file".to_owned()),
-        path => Ok(PathBuf::from(path)),
-    }
+    any_file(value)?.ok_or_else(|| "is empty: name a file".to_owned())
 }
 
 pub(super) fn auth_clients(value: &DeValue<'_>) -> Result<AuthClients, String> {
-    match string(value)?.as_str() {
-        "no" => Ok(AuthClients::No),
-        "optional" => Ok(AuthClients::Optional),
-        "yes" => Ok(AuthClients::Yes),
-        other => Err(format!("is '{}': use \"no\", \"optional\" or \"yes\"", printable(other))),
+    keyword(value, &[AuthClients::No, AuthClients::Optional, AuthClients::Yes], auth_word)
+}
+
+pub(super) fn auth_word(auth: AuthClients) -> &'static str {
+    match auth {
+        AuthClients::No => "no",
+        AuthClients::Optional => "optional",
+        AuthClients::Yes => "yes",
     }
 }
 
-pub(super) fn partitions(value: &DeValue<'_>) -> Result<PartitionCount, String> {
-    let count = integer(value)?;
-    u16::try_from(count)
-        .ok()
-        .and_then(PartitionCount::new)
-        .ok_or_else(|| format!("is {count}: use a power of two from 16 to 1024"))
+pub(super) fn partitions(value: &DeValue<'_>) -> Result<OrAuto<PartitionCount>, String> {
+    OrAuto::read(value, |value| {
+        let count = integer(value)?;
+        let valid = u16::try_from(count).ok().and_then(PartitionCount::new);
+        valid.ok_or_else(|| format!("is {count}: use a power of two from 16 to 1024"))
+    })
 }
 
 pub(super) fn implied_tags(value: &DeValue<'_>) -> Result<ImpliedTags, String> {
@@ -131,36 +116,29 @@ pub(super) fn implied_tags(value: &DeValue<'_>) -> Result<ImpliedTags, String> {
 }
 
 pub(super) fn replicas(value: &DeValue<'_>) -> Result<u16, String> {
-    match integer(value)? {
-        1 => Ok(1),
-        3 => Ok(3),
-        5 => Ok(5),
-        other => Err(format!("is {other}: use 1 (no copy), 3 (survives the loss of a node) or 5 (of two)")),
-    }
+    let advice = "1 (no copy), 3 (survives the loss of a node) or 5 (of two)";
+    integer_that(value, |count| matches!(count, 1 | 3 | 5), advice)
 }
 
 pub(super) fn weight(value: &DeValue<'_>) -> Result<u32, String> {
-    let weight = integer(value)?;
-    u32::try_from(weight)
-        .ok()
-        .filter(|weight| *weight <= WEIGHT_MAX)
-        .ok_or_else(|| format!("is {weight}: use 0 (holds nothing) to {WEIGHT_MAX}"))
+    integer_that(value, |weight| *weight <= WEIGHT_MAX, &format!("0 (holds nothing) to {WEIGHT_MAX}"))
 }
 
 pub(super) fn durability(value: &DeValue<'_>) -> Result<Durability, String> {
-    match string(value)?.as_str() {
-        "buffered" => Ok(Durability::Buffered),
-        "fsync" => Ok(Durability::Fsync),
-        other => Err(format!("is '{}': use \"buffered\" or \"fsync\"", printable(other))),
-    }
+    keyword(value, &[Durability::Buffered, Durability::Fsync], Durability::as_str)
 }
 
 pub(super) fn io(value: &DeValue<'_>) -> Result<Io, String> {
-    match string(value)?.as_str() {
-        "io_uring" => Ok(Io::Uring),
-        "epoll" => Ok(Io::Epoll),
-        other => Err(format!("is '{}': use \"io_uring\" or \"epoll\"", printable(other))),
-    }
+    keyword(value, &[Io::Uring, Io::Epoll], Io::as_str)
+}
+
+/// Parses `lost_partitions`.
+pub(super) fn is_empty(value: &DeValue<'_>) -> Result<bool, String> {
+    keyword(value, &[false, true], |is_empty| if is_empty { "empty" } else { "wait" })
+}
+
+pub(super) fn is_off(value: &DeValue<'_>) -> Result<bool, String> {
+    switch(value).map(|is_on| !is_on)
 }
 
 /// Parses a boolean, written as in TOML or as Redis's `"yes"` and `"no"`.
@@ -196,8 +174,11 @@ pub(super) fn log_level(value: &DeValue<'_>) -> Result<String, String> {
 }
 
 pub(super) fn log_format(value: &DeValue<'_>) -> Result<Format, String> {
-    let name = string(value)?;
-    Format::parse(&name).ok_or_else(|| format!("is '{}': use \"text\" or \"json\"", printable(&name)))
+    keyword(value, &[Format::Text, Format::Json], Format::as_str)
+}
+
+pub(super) fn maxmemory(value: &DeValue<'_>) -> Result<OrAuto<u64>, String> {
+    OrAuto::read(value, memory)
 }
 
 /// Parses a size: a number of bytes, or text with a unit.
@@ -229,9 +210,8 @@ pub(super) fn move_rate(value: &DeValue<'_>) -> Result<u64, String> {
 }
 
 pub(super) fn moves_at_once(value: &DeValue<'_>) -> Result<u16, String> {
-    let count = integer(value)?;
-    let in_range = u16::try_from(count).ok().filter(|count| (1..=MOVES_AT_ONCE_MAX).contains(count));
-    in_range.ok_or_else(|| format!("is {count}: use 1 to {MOVES_AT_ONCE_MAX} for each node"))
+    let advice = format!("1 to {MOVES_AT_ONCE_MAX} for each node");
+    integer_that(value, |count| (1..=MOVES_AT_ONCE_MAX).contains(count), &advice)
 }
 
 /// Parses a duration: a number of seconds, or text with the unit `s`, `m`, `h` or `d`.
@@ -260,7 +240,26 @@ pub(super) fn seconds(text: &str) -> Option<u64> {
     duration.as_secs().try_into().ok().filter(|_| duration.subsec_nanos() == 0)
 }
 
-pub(super) fn integer(value: &DeValue<'_>) -> Result<u64, String> {
+/// Parses one of `all`, which has at least two items, by its `word`.
+fn keyword<T: Copy>(value: &DeValue<'_>, all: &[T], word: fn(T) -> &'static str) -> Result<T, String> {
+    let text = string(value)?;
+    all.iter().copied().find(|it| word(*it) == text).ok_or_else(|| {
+        let mut words: Vec<String> = all.iter().map(|it| format!("\"{}\"", word(*it))).collect();
+        let last = words.pop().unwrap_or_default();
+        format!("is '{}': use {} or {last}", printable(&text), words.join(", "))
+    })
+}
+
+fn integer_that<T: TryFrom<u64>>(
+    value: &DeValue<'_>,
+    is_valid: fn(&T) -> bool,
+    advice: &str,
+) -> Result<T, String> {
+    let number = integer(value)?;
+    T::try_from(number).ok().filter(is_valid).ok_or_else(|| format!("is {number}: use {advice}"))
+}
+
+fn integer(value: &DeValue<'_>) -> Result<u64, String> {
     let DeValue::Integer(integer) = value else {
         return Err(format!("must be a whole number, not {}", kind(value)));
     };

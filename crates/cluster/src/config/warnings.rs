@@ -1,7 +1,5 @@
 //! Warnings about settings that are valid but rarely intended.
 
-use std::path::Path;
-
 use super::Config;
 use ringfort_net::tls::AuthClients;
 use ringfort_session::protected_mode::Exposure;
@@ -41,8 +39,8 @@ impl Config {
     }
 
     /// Returns a warning if protected mode would refuse the tools, because they do not reach the nodes by loopback, or
-    /// would refuse clients although `file` does not ask for that.
-    pub fn lock_out_warning(&self, file: &Path) -> Option<String> {
+    /// would refuse clients although the file does not ask for that.
+    pub fn lock_out_warning(&self) -> Option<String> {
         if !self.is_protected() || self.cluster.password_file.is_some() {
             return None;
         }
@@ -51,7 +49,7 @@ impl Config {
             self.nodes.iter().map(|node| node.advertised_client()).find(|at| addresses.contains(at));
         let refused = match of_node {
             Some(address) => format!("clients and tools at {address}"),
-            None if self.names_protected_mode(file) => return None,
+            None if self.names_protected_mode() => return None,
             None => format!("clients of other machines at {}", addresses.first()?),
         };
         Some(format!(

@@ -184,7 +184,7 @@ pub fn address_of(node: &MapNode) -> &str {
 /// A file of the flags is invalid.
 pub fn install_tls(flags: &tls::Flags, config: &Config) -> anyhow::Result<()> {
     let section = config.tls.as_ref().filter(|_| config.needs_tls());
-    Ok(flags.install(section.map(|section| section.cert_file.path.as_path()))?)
+    Ok(flags.install(section.map(|section| section.cert_file.as_path()))?)
 }
 
 /// Lets a subcommand that was given no login use the config's `password_file`. Often only the nodes can read that, so a

@@ -3,7 +3,6 @@
 //! Before 0.6.0, protected mode was off unless the config file turned it on.
 
 use std::net::SocketAddr;
-use std::path::Path;
 
 use ringfort_cluster::config::Config;
 use ringfort_toolkit::access::find::Target;
@@ -23,8 +22,8 @@ pub(super) fn check(target: &Target, status: &Status) -> anyhow::Result<()> {
             "unless the config file has the key protected_mode, which only --config can show",
         )
     } else {
-        let (config, file) = target.file()?;
-        let is_chosen = config.names_protected_mode(Path::new(&file));
+        let (config, _) = target.file()?;
+        let is_chosen = config.names_protected_mode();
         let address = config.remote_addresses().into_iter().next().filter(|_| !is_chosen);
         (address.filter(|_| !has_setting(&config)), "because the config file lacks the key protected_mode")
     };

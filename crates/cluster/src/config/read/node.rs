@@ -1,186 +1,107 @@
-//! Reads one `[[node]]`. Its `host`, the default ports and `[tls] only` all end here, as whole addresses.
-
-use std::net::SocketAddr;
+//! Reads the `[[node]]` sections. Their `host`, the default ports and `[tls] only` all end here, as whole addresses.
 
 use ringfort_ring::NodeId;
 use toml::de::DeValue;
 
-use super::{At, NODE, Reader, Section, given};
-use crate::config::hosts::parse_host;
-use crate::config::values::{as_switch, ip, is_loopback, name, node_memory, port, string, weight, zone};
-use crate::config::{Hosts, NodeConfig};
+use super::{Reader, Section};
+use crate::config::keys::NODE;
+use crate::config::values::is_loopback;
+use crate::config::{NO_ADDRESS, NODES_MAX, NodeConfig, mistakes};
 
-/// The ports of a node with a `host`. Those for TLS are off unless the file names them.
-const DEFAULT_PORTS: [(&str, u16); 8] = [
-    ("client", 7000),
-    ("peer", 7100),
-    ("proxy", 7200),
-    ("metrics", 7300),
-    ("sentinel", 26379),
-    ("tls_client", 7400),
-    ("tls_proxy", 7500),
-    ("tls_sentinel", 26380),
-];
+impl Reader {
+    pub(super) fn nodes(&mut self, root: Section<'_>) -> Option<Vec<NodeConfig>> {
+        let list = match root.get("node").map(|value| value.get_ref()) {
+            Some(DeValue::Array(list)) if (1..=NODES_MAX).contains(&list.len()) => Ok(list),
+            Some(DeValue::Array(list)) => {
+                Err(format!("{} nodes: a cluster has 1 to {NODES_MAX}", list.len()))
+            }
+            Some(_) => Err(mistakes::ONE_BRACKET.to_owned()),
+            None => Err("no node: add [[node]] sections with 'id' and 'host'".to_owned()),
+        };
+        let list = list.map_err(|text| self.report_at(root, "node", text)).ok()?;
+        let mut nodes: Vec<(usize, NodeConfig)> = Vec::new();
+        for value in list.iter() {
+            let Some(section) = self.section(root, NODE.section, value) else { continue };
+            let (Some(node), Some(line)) = (self.node(section), section.line_of("id")) else { continue };
+            if let Some((first, _)) = nodes.iter().find(|(_, other)| other.id == node.id) {
+                self.report(
+                    line,
+                    format!("duplicate id '{}' in [[node]]: line {first} has it; ids are unique", node.id),
+                );
+            }
+            nodes.push((line, node));
+        }
+        if !nodes.is_empty() && nodes.iter().all(|(_, node)| node.weight == 0) {
+            self.report_at(root, "node", "every node has weight 0: give at least one node a weight above 0");
+        }
+        let mut check_all_or_none = |key: &str, has: fn(&NodeConfig) -> bool, why: &str| {
+            if let Some((line, node)) = nodes.iter().find(|(_, node)| !has(node))
+                && nodes.iter().any(|(_, node)| has(node))
+            {
+                self.report(*line, format!("node {} has no '{key}' but others do: {why}", node.id));
+            }
+        };
+        let why = "TLS clients are redirected between nodes, so set it in every [[node]]";
+        check_all_or_none("tls_client", |node| node.tls_client.is_some(), why);
+        let why = "clients are redirected between nodes, so set it in every [[node]] or in none";
+        check_all_or_none("client", NodeConfig::has_plain_client, why);
+        (nodes.len() == list.len()).then(|| nodes.into_iter().map(|(_, node)| node).collect())
+    }
 
-impl Reader<'_> {
-    pub(super) fn node(&mut self, section: &Section<'_, '_>) -> Option<At<NodeConfig>> {
-        self.refuse_unknown_keys(section);
-        let id = self.required(section, "id", name);
-        let weight = self.optional(section, "weight", weight, || Ok(1));
-        let zone = self.optional(section, "zone", zone, || Ok(String::new()));
-        let memory = self.optional(section, "memory", node_memory, || Ok(0));
-        let mut hosts = Hosts::bound_to(self.maybe(section, "bind", ip).and_then(|bind| bind.value));
-        hosts.host = self.maybe(section, "host", |value| parse_host(&string(value)?))?.value;
-        let [peer, metrics] =
-            ["peer", "metrics"].map(|key| self.address(section, key, Some(key), &mut hosts));
-        let [client, tls_client, proxy, tls_proxy] = ["client", "tls_client", "proxy", "tls_proxy"]
-            .map(|key| self.address(section, key, self.source_of(section, key), &mut hosts));
-        let [sentinel, tls_sentinel] =
-            [("sentinel", proxy), ("tls_sentinel", tls_proxy)].map(|(key, proxy)| {
-                // A Sentinel port names the proxy, so it has no default without one that its clients can reach.
-                let is_local =
-                    given(client).or_else(|| given(tls_client)).is_some_and(|at| is_loopback(at.value));
-                let has_default = given(proxy).is_some_and(|at| is_local || !is_loopback(at.value));
-                let source = self
-                    .source_of(section, key)
-                    .filter(|source| has_default || section.get(source).is_some());
-                self.address(section, key, source, &mut hosts)
-            });
-        let [worker_port, tls_worker_port] =
-            ["worker_port", "tls_worker_port"].map(|key| match self.source_of(section, key) {
-                Some(source) => self.maybe(section, source, port),
-                None => Some(At { line: section.line, value: None }),
-            });
-
-        let of = id.as_ref().map_or_else(|| "a node".to_owned(), |id| id.value.clone());
-        let machine = given(peer).map(|peer| hosts.machine(peer.value));
-        for (key, address) in [
-            ("client", given(client)),
-            ("tls_client", given(tls_client)),
-            ("worker_port", with_port(given(client), given(worker_port))),
-            ("tls_worker_port", with_port(given(tls_client), given(tls_worker_port))),
-            ("peer", given(peer)),
-            ("proxy", given(proxy)),
-            ("tls_proxy", given(tls_proxy)),
-            ("sentinel", given(sentinel)),
-            ("tls_sentinel", given(tls_sentinel)),
-            ("metrics", given(metrics)),
+    fn node(&mut self, section: Section<'_>) -> Option<NodeConfig> {
+        let mut node = NodeConfig::new(NodeId("a node".to_owned()), NO_ADDRESS, NO_ADDRESS);
+        let is_valid = self.read(section, &NODE, &mut node);
+        let problems = self.problems.len();
+        if let (NO_ADDRESS, Some(tls)) = (node.client, node.tls_client) {
+            node.client = tls;
+            node.hosts.copy("tls_client", "client");
+        }
+        // A Sentinel port names the proxy, so it has no default without one that its clients can reach.
+        for (key, sentinel, proxy) in [
+            ("sentinel", &mut node.sentinel, node.proxy),
+            ("tls_sentinel", &mut node.tls_sentinel, node.tls_proxy),
         ] {
-            self.record_address(key, &of, machine.clone(), &hosts, address);
-            let source = self.source_of(section, key).unwrap_or(key);
-            if let Some(recorded) = self.addresses.last_mut().filter(|_| address.is_some()) {
-                recorded.default_of = section.get(source).is_none().then_some(source);
+            let is_asked = self.source_of(section, key).is_some_and(|key| section.get(key).is_some());
+            if !is_asked && proxy.is_none_or(|proxy| is_loopback(proxy) && !is_loopback(node.client)) {
+                *sentinel = None;
+                node.hosts.forget(key);
             }
         }
-        let is_plain = client.is_none_or(|client| client.value.is_some());
-        let cluster_port = self.needed(section, "client", if is_plain { client } else { tls_client });
-        let peer = self.needed(section, "peer", peer);
-        let lacks_workers = tls_client?.value.is_none() || is_plain && worker_port?.value.is_none();
-        for (line, is_lacking, text) in [
-            (
-                line_of(worker_port),
-                !is_plain,
-                "'worker_port' in [[node]] needs 'client': use 'tls_worker_port'",
-            ),
-            (
-                line_of(tls_worker_port),
-                lacks_workers,
-                "'tls_worker_port' in [[node]] needs 'tls_client' and 'worker_port': add them",
-            ),
-            (
-                line_of(sentinel),
-                proxy?.value.is_none(),
-                "'sentinel' in [[node]] needs 'proxy': it sends clients there",
-            ),
-            (
-                line_of(tls_sentinel),
-                tls_proxy?.value.is_none(),
-                "'tls_sentinel' in [[node]] needs 'tls_proxy': it sends clients there",
-            ),
+        let machine = (node.peer != NO_ADDRESS).then(|| node.hosts.machine(node.peer));
+        self.record(section, &node.id.0, machine, &node.hosts, &mut node.addresses());
+        for (key, address, why) in [
+            ("client", node.client, "the tools need it, or a 'tls_client'"),
+            ("peer", node.peer, "nodes and proxies need it"),
         ] {
-            if let Some(line) = line.filter(|_| is_lacking) {
-                return self.problem(line, text.to_owned());
+            if section.get(key).is_some() && is_valid && address == NO_ADDRESS {
+                self.report_at(section, key, format!("'{key}' in [[node]] cannot be off: {why}"));
+            } else if address == NO_ADDRESS && section.get(key).or_else(|| section.get("host")).is_none() {
+                self.report_missing(section, key);
             }
         }
-        if !is_plain {
-            hosts.copy("tls_client", "client");
+        let is_plain = node.has_plain_client();
+        let has_workers = node.tls_client.is_some() && (!is_plain || node.worker_port.is_some());
+        for (key, is_lacking, need) in [
+            ("worker_port", node.worker_port.is_some() && !is_plain, "'client': use 'tls_worker_port'"),
+            (
+                "tls_worker_port",
+                node.tls_worker_port.is_some() && !has_workers,
+                "'tls_client' and 'worker_port': add them",
+            ),
+            ("sentinel", node.sentinel.is_some() && node.proxy.is_none(), "'proxy': it sends clients there"),
+            (
+                "tls_sentinel",
+                node.tls_sentinel.is_some() && node.tls_proxy.is_none(),
+                "'tls_proxy': it sends clients there",
+            ),
+        ] {
+            if is_valid && is_lacking {
+                let source = self.source_of(section, key).unwrap_or(key);
+                self.report_at(section, source, format!("'{key}' in [[node]] needs {need}"));
+            }
         }
-        let id = id?;
-        let value = NodeConfig {
-            id: NodeId(id.value),
-            client: cluster_port?,
-            tls_client: tls_client?.value,
-            worker_port: worker_port?.value,
-            tls_worker_port: tls_worker_port?.value,
-            peer: peer?,
-            proxy: proxy?.value,
-            tls_proxy: tls_proxy?.value,
-            sentinel: sentinel?.value,
-            tls_sentinel: tls_sentinel?.value,
-            metrics: metrics?.value,
-            hosts,
-            weight: weight?.value,
-            zone: zone?.value,
-            memory: memory?.value,
-        };
-        Some(At { line: id.line, value })
+        (is_valid && self.problems.len() == problems).then_some(node)
     }
-
-    /// Reads the address of the port `key` from the value of the key `source`, or takes that key's default.
-    fn address(
-        &mut self,
-        section: &Section<'_, '_>,
-        key: &'static str,
-        source: Option<&str>,
-        hosts: &mut Hosts,
-    ) -> Option<At<Option<SocketAddr>>> {
-        let default = DEFAULT_PORTS.iter().find(|(key, _)| Some(*key) == source).map(|(_, port)| *port);
-        let has_default =
-            source.is_some_and(|source| !source.starts_with("tls_") && section.get(source).is_none());
-        let mut read = |value: &DeValue<'_>| match bare_port(value, default)? {
-            Some(port) => hosts.read_port(key, port),
-            None => hosts.read(key, &string(value)?),
-        };
-        match section.get("host").filter(|_| has_default) {
-            Some(host) => self.value(section, "host", host, |_| read(&DeValue::Boolean(true)).map(Some)),
-            None => self.unless_off(section, source, read),
-        }
-    }
-
-    /// Returns the address of a port that every node must have.
-    fn needed(
-        &mut self,
-        section: &Section<'_, '_>,
-        key: &str,
-        address: Option<At<Option<SocketAddr>>>,
-    ) -> Option<SocketAddr> {
-        let why =
-            if key == "peer" { "nodes and proxies need it" } else { "the tools need it, or a 'tls_client'" };
-        address?.value.or_else(|| match section.get(key) {
-            Some(value) => self.problem(self.line(value), format!("'{key}' in {NODE} cannot be off: {why}")),
-            None => self.problem(section.line, format!("key '{key}' is missing in {NODE}")),
-        })
-    }
-}
-
-/// Returns the port of a value that is only a number, or `true` for the `default` port.
-fn bare_port(value: &DeValue<'_>, default: Option<u16>) -> Result<Option<u16>, String> {
-    Ok(match value {
-        DeValue::Integer(_) => Some(port(value)?),
-        _ if as_switch(value) == Some(true) => default,
-        DeValue::String(text) => text.strip_prefix(':').unwrap_or(text).parse().ok(),
-        _ => None,
-    })
-}
-
-/// Combines the IP of `address` with `port`, keeping the port's line number.
-fn with_port(address: Option<At<SocketAddr>>, port: Option<At<u16>>) -> Option<At<SocketAddr>> {
-    Some(At { line: port?.line, value: SocketAddr::new(address?.value.ip(), port?.value) })
-}
-
-/// The line of a key that has a valid value.
-fn line_of<T>(value: Option<At<Option<T>>>) -> Option<usize> {
-    given(value).map(|value| value.line)
 }
 
 #[cfg(test)]
@@ -305,8 +226,8 @@ mod tests {
         let text = include_str!("../../../../../configs/production.toml");
         assert!(text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).count() < 25);
         let config = Config::parse(text, "x").unwrap();
-        assert!(config.lock_out_warning("x".as_ref()).is_none());
+        assert!(config.lock_out_warning().is_none());
         let without = Config::parse(&text.replace("\npassword_file", "\n#"), "x").unwrap();
-        assert!(without.lock_out_warning("x".as_ref()).unwrap().contains("--reset-default"));
+        assert!(without.lock_out_warning().unwrap().contains("--reset-default"));
     }
 }
