@@ -108,7 +108,15 @@ impl Reader {
         self.check_addresses(of_cluster.is_some() && cluster.peer_secret_file.is_none());
         // Give up only after all sections are read, so that one run reports every problem.
         let settings = settings.unwrap_or_default();
-        let config = Config { cluster, settings, tls, proxy, log: log_config, nodes: nodes? };
+        let mut config = Config { cluster, settings, tls, proxy, log: log_config, nodes: nodes? };
+        // A node or a zone may be called "Auto".
+        let leaders = config.first_leaders();
+        if leaders.trim().eq_ignore_ascii_case(LEADERS_AUTO)
+            && config.cluster.leaders.is_some()
+            && !config.has_node_or_zone(leaders)
+        {
+            config.cluster.leaders = Some(LEADERS_AUTO.to_owned());
+        }
         self.check_cluster(of_cluster?, &config);
         Some(config)
     }
@@ -249,22 +257,26 @@ pub(super) fn line_of(text: &str, offset: usize) -> usize {
     1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
 }
 
-/// Suggests a fix for an unknown key: a similar key in its section, the section that has this key, or the list of valid
-/// keys.
+/// Suggests a fix for an unknown key. A key that exists elsewhere is more likely meant than a similar one in this section.
 fn hint(key: &str, section: &str, known: &[&str]) -> String {
-    if let Some(hint) = settings::hint(key) {
-        return hint.to_owned();
-    }
-    if let Some(candidate) = nearest(key, known) {
-        return format!("did you mean '{candidate}'?");
+    let spelled = key.to_ascii_lowercase().replace('-', "_");
+    if known.contains(&spelled.as_str()) {
+        return format!("did you mean '{spelled}'?");
     }
     let fixed =
         settings::find(key).and_then(|it| it.fixed).filter(|_| [TOP, CLUSTER.section].contains(&section));
-    match (keys().find(|it| it.name == key), fixed) {
-        (Some(key), _) => format!("it belongs in {}", key.section),
-        (None, Some(why)) => format!("this setting of Redis is fixed: {why}"),
-        (None, None) => format!("keys: {}", known.join(", ")),
-    }
+    (where_it_belongs(key).or_else(|| settings::hint(key).map(str::to_owned)))
+        .or_else(|| nearest(&spelled, known).map(|name| format!("did you mean '{name}'?")))
+        .or_else(|| fixed.map(|why| format!("this setting of Redis is fixed: {why}")))
+        .unwrap_or_else(|| format!("keys: {}", known.join(", ")))
+}
+
+/// Names the sections that have `key`, if there are any.
+pub(super) fn where_it_belongs(key: &str) -> Option<String> {
+    let name = key.to_ascii_lowercase().replace('-', "_");
+    let sections = Vec::from_iter(keys().filter(|it| it.name == name).map(|it| it.section));
+    let spelling = if name == key { String::new() } else { format!(", as '{name}'") };
+    (!sections.is_empty()).then(|| format!("it belongs in {}{spelling}", sections.join(" or ")))
 }
 
 /// The known key of which `key` is probably a misspelling.

@@ -10,9 +10,9 @@ use ringfort_wire::settings::{
 };
 use toml::de::{DeTable, DeValue};
 
-use super::read::{Problem, line_of, nearest};
+use super::Config;
+use super::read::{Problem, line_of, nearest, where_it_belongs};
 use super::values::{kind, maxmemory, memory, printable, seconds};
-use super::{Config, keys};
 
 const NO_PASSWORDS: &str =
     "the file holds no password: use 'password_file' in [cluster], or `ringfort users`";
@@ -91,7 +91,8 @@ fn add(values: &mut SettingValues, key: &str, value: &DeValue<'_>) -> Result<(),
         Meaning::Obeyed(setting) => setting,
         Meaning::Harmless => return Ok(()),
         Meaning::Fixed(why) | Meaning::Refused { cure: why, .. } => {
-            return Err(format!("'{}' in [settings] cannot be set, so remove it: {why}", printable(key)));
+            let cure = where_it_belongs(key).unwrap_or_else(|| format!("so remove it: {why}"));
+            return Err(format!("'{}' in [settings] cannot be set, {cure}", printable(key)));
         }
     };
     let parsed = parse(setting, value).map_err(|why| format!("'{key}' in [settings] {why}"))?;
@@ -103,12 +104,9 @@ fn add(values: &mut SettingValues, key: &str, value: &DeValue<'_>) -> Result<(),
 
 fn unknown(key: &str) -> String {
     let names: Vec<&str> = storable().map(|setting| setting.name).collect();
-    let section = keys().find(|it| it.name == key).map(|it| it.section);
-    let hint = match (section, nearest(key, &names)) {
-        (Some(section), _) => format!("it belongs in {section}"),
-        (None, Some(name)) => format!("did you mean '{name}'?"),
-        (None, None) => "Ringfort has no such setting".to_owned(),
-    };
+    let hint = where_it_belongs(key)
+        .or_else(|| nearest(key, &names).map(|name| format!("did you mean '{name}'?")))
+        .unwrap_or_else(|| "Ringfort has no such setting".to_owned());
     format!("unknown key '{}' in [settings]; {hint}", printable(key))
 }
 

@@ -109,8 +109,14 @@ fn the_keys_that_follow_the_nodes_are_read_as_people_write_them() {
         ("maxmemory = 'all'", "", "or write \"auto\""),
         ("", "memory = 8", "such as \"8gb\""),
         ("", "memory = 0", "at least \"1mb\""),
-        ("", "memory = '50%'", "such as \"8gb\""),
-        ("memory = '8gb'", "", "in [cluster]"),
+        ("", "memory = '50%'", "is '50%': a percentage is not supported"),
+        ("", "memory = '1,5gb'", "is '1,5gb': write decimals with a point"),
+        ("", "memory = 'lots'", "is 'lots': write bytes with"),
+        ("maxmemory = '1,024 MB'", "", "no separator of thousands"),
+        ("move_rate = '10%'", "", "a percentage"),
+        ("memory = '8gb'", "", "in [cluster]; it belongs in [[node]]"),
+        ("", "maxmemory = '8gb'", "in [[node]]; it belongs in [cluster]"),
+        ("Maxmemory-Policy = 'x'", "", "did you mean 'maxmemory_policy'?"),
     ] {
         let error = with(cluster, node).unwrap_err();
         assert!(error.contains(part), "{error}");
@@ -235,6 +241,41 @@ fn one_clear_line_for_each_mistake() {
     ];
     for (from, to, expected) in table {
         assert_eq!(error(from, to), expected, "{from:?} -> {to:?}");
+    }
+}
+
+#[test]
+fn keywords_are_read_in_any_case() {
+    let text = "[cluster]\nname = 'a'\nreplicas = 1\npartitions = <auto>\nleaders = <auto>\nmaxmemory = <auto>
+        sharded = <yes>\ndurability = <buffered>\nmaxmemory_policy = <allkeys-lru>\nlost_partitions = <wait>
+        io = <epoll>\nprotected_mode = <no>\n[settings]\nacknowledge = <leader>\n[log]\nlevel = <warn>\nformat = <json>
+        [tls]\ncert_file = 'c'\nkey_file = 'k'\nca_file = 'a'\nauth_clients = <optional>\nonly = <true>
+        [proxy]\nlisten = 'localhost:1'\ncluster = <no>\nmetrics = <off>
+        [[node]]\nid = 'n1'\nhost = 'localhost'\nproxy = <on>\nmemory = <auto>";
+    let spelled = |spell: fn(&str) -> String| {
+        let parts = text.split(['<', '>']).enumerate();
+        let text: String =
+            parts.map(|(n, it)| if n % 2 == 1 { format!("'{}'", spell(it)) } else { it.into() }).collect();
+        Config::parse(&text, "x.toml").unwrap()
+    };
+    assert_eq!(spelled(|word| format!(" {} ", word.to_uppercase())), spelled(str::to_owned));
+    let zoned = GOOD.replace("replicas = 3", "leaders = 'Auto'").replace("weight = 1", "zone = 'Auto'");
+    assert_eq!(Config::parse(&zoned, "x.toml").unwrap().first_leaders(), "Auto");
+}
+
+#[test]
+fn a_key_in_another_section_is_told_where_it_belongs() {
+    let sections = ["[cluster]", "[settings]", "[tls]", "[proxy]", "[log]", "[[node]]"];
+    for (Key { section: home, name, .. }, section) in keys().flat_map(|key| sections.map(|it| (key, it))) {
+        let is_setting = settings::find(name).is_some_and(|it| it.fixed.is_none());
+        if !(section == "[settings]" && is_setting
+            || keys().any(|it| (it.section, it.name) == (section, name)))
+        {
+            let all = lines(&format!("{section}\n{name} = 1"));
+            let is_told =
+                |line: &String| line.split_once("it belongs in").is_some_and(|it| it.1.contains(home));
+            assert!(all.iter().any(is_told), "{name} in {section}: {all:?}");
+        }
     }
 }
 

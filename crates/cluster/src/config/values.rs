@@ -87,6 +87,9 @@ pub(super) fn file(value: &DeValue<'_>) -> Result<PathBuf, String> {
 }
 
 pub(super) fn auth_clients(value: &DeValue<'_>) -> Result<AuthClients, String> {
+    if let DeValue::Boolean(is_on) = value {
+        return Ok(if *is_on { AuthClients::Yes } else { AuthClients::No });
+    }
     keyword(value, &[AuthClients::No, AuthClients::Optional, AuthClients::Yes], auth_word)
 }
 
@@ -143,16 +146,12 @@ pub(super) fn is_off(value: &DeValue<'_>) -> Result<bool, String> {
 
 /// Parses a boolean, written as in TOML or as Redis's `"yes"` and `"no"`.
 pub(super) fn switch(value: &DeValue<'_>) -> Result<bool, String> {
-    match (value, value.as_str()) {
-        (DeValue::Boolean(true), _) | (_, Some("yes")) => Ok(true),
-        (DeValue::Boolean(false), _) | (_, Some("no")) => Ok(false),
-        _ => Err("must be true or false, without quotes".to_owned()),
-    }
+    as_switch(value).ok_or_else(|| "must be true or false".to_owned())
 }
 
-/// Whether the value of a port switches it on or off; `None` if it is anything else. As in Redis, port 0 is off.
+/// Whether a value switches its key or port on or off; `None` if it is anything else. As in Redis, port 0 is off.
 pub(super) fn as_switch(value: &DeValue<'_>) -> Option<bool> {
-    match (value, value.as_str().map(str::to_ascii_lowercase).as_deref()) {
+    match (value, value.as_str().map(|text| text.trim().to_ascii_lowercase()).as_deref()) {
         (DeValue::Boolean(true), _) | (_, Some("true" | "on" | "yes")) => Some(true),
         (DeValue::Boolean(false), _) | (_, Some("false" | "off" | "no" | "none" | "0")) => Some(false),
         _ => (integer(value) == Ok(0)).then_some(false),
@@ -161,14 +160,15 @@ pub(super) fn as_switch(value: &DeValue<'_>) -> Option<bool> {
 
 pub(super) fn policy(value: &DeValue<'_>) -> Result<Policy, String> {
     let name = string(value)?;
-    Policy::parse(&name).ok_or_else(|| {
+    Policy::parse(name.trim()).ok_or_else(|| {
         let names = Policy::ALL.map(|(name, _)| format!("\"{name}\"")).join(", ");
         format!("is '{}': use one of {names}", printable(&name))
     })
 }
 
 pub(super) fn log_level(value: &DeValue<'_>) -> Result<String, String> {
-    let levels = string(value)?;
+    // The names of modules are in lower case too.
+    let levels = string(value)?.split(',').map(str::trim).collect::<Vec<_>>().join(",").to_ascii_lowercase();
     check_levels(&levels).map_err(|error| format!("is wrong: {error}"))?;
     Ok(levels)
 }
@@ -178,7 +178,7 @@ pub(super) fn log_format(value: &DeValue<'_>) -> Result<Format, String> {
 }
 
 pub(super) fn maxmemory(value: &DeValue<'_>) -> Result<OrAuto<u64>, String> {
-    OrAuto::read(value, memory)
+    OrAuto::read(value, |value| memory(value).map_err(|why| format!("{why}; 0 = no limit")))
 }
 
 /// Parses a size: a number of bytes, or text with a unit.
@@ -190,15 +190,22 @@ pub(super) fn memory(value: &DeValue<'_>) -> Result<u64, String> {
         return Err(format!("must be text such as \"1gb\" or a number of bytes, not {}", kind(value)));
     };
     super::size::parse(text).ok_or_else(|| {
-        format!("is '{}': write bytes with kb, mb or gb, for example \"1gb\"; 0 = no limit", printable(text))
+        let advice = if text.contains('%') {
+            "a percentage is not supported, so write a size such as \"8gb\""
+        } else if text.contains(',') {
+            "write decimals with a point, as in \"1.5gb\", and no separator of thousands"
+        } else {
+            "write bytes with kb, mb or gb, for example \"1gb\""
+        };
+        format!("is '{}': {advice}", printable(text))
     })
 }
 
 /// Parses the key `memory` of a node. `"auto"` is 0, like a missing key.
 pub(super) fn node_memory(value: &DeValue<'_>) -> Result<u64, String> {
     let in_range = |value: &DeValue<'_>| {
-        let bytes = memory(value).ok().filter(|bytes| NODE_MEMORY.contains(bytes));
-        bytes.ok_or_else(|| "must be a size of at least \"1mb\", such as \"8gb\"".to_owned())
+        let bytes = Some(memory(value)?).filter(|bytes| NODE_MEMORY.contains(bytes));
+        bytes.ok_or_else(|| "must be at least \"1mb\" and at most \"1024tb\", such as \"8gb\"".to_owned())
     };
     Ok(OrAuto::read(value, in_range)?.fixed().unwrap_or(0))
 }
@@ -219,7 +226,7 @@ pub(super) fn down_after(value: &DeValue<'_>) -> Result<u32, String> {
     let seconds = if matches!(value, DeValue::Integer(_)) {
         Some(integer(value)?)
     } else if let DeValue::String(text) = value {
-        seconds(text)
+        seconds(text.trim())
     } else {
         return Err(format!("must be text such as \"5m\" or a number of seconds, not {}", kind(value)));
     };
@@ -243,7 +250,7 @@ pub(super) fn seconds(text: &str) -> Option<u64> {
 /// Parses one of `all`, which has at least two items, by its `word`.
 fn keyword<T: Copy>(value: &DeValue<'_>, all: &[T], word: fn(T) -> &'static str) -> Result<T, String> {
     let text = string(value)?;
-    all.iter().copied().find(|it| word(*it) == text).ok_or_else(|| {
+    all.iter().copied().find(|it| word(*it).eq_ignore_ascii_case(text.trim())).ok_or_else(|| {
         let mut words: Vec<String> = all.iter().map(|it| format!("\"{}\"", word(*it))).collect();
         let last = words.pop().unwrap_or_default();
         format!("is '{}': use {} or {last}", printable(&text), words.join(", "))
