@@ -54,6 +54,7 @@ struct MapProbe {
 /// Applying a different file replaces the change in progress; `ringfort abort` reverts it, except for `partitions`,
 /// `durability`, `lost_partitions` and the settings.
 ///
+/// When it succeeds, each key of the file is in force, or is named with the processes that need a restart for it.
 /// New nodes can be started before or after this command: nothing moves to them until they have joined.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -220,7 +221,8 @@ pub(super) fn propose(planned: &Planned, report: fn(&str)) -> Result<u64, Propos
             return Err(ProposalError::Outdated("the partitions have split; plan again".to_owned()));
         }
         // Without another change, the cluster places the children itself once their snapshots are written.
-        if planned.plan.changes.len() <= 1 {
+        let keeps_auto = planned.wanted.are_partitions_auto == map.sizing().are_partitions_auto;
+        if planned.plan.changes.len() <= 1 && keeps_auto {
             return Ok(map.planned_epoch);
         }
         request.planned_epoch = map.planned_epoch;

@@ -49,7 +49,9 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     for line in ConfigError::at(&args.file, placed).lines() {
         out(&format!("warning: {line}"));
     }
-    for warning in config.secret_warnings().into_iter().chain(config.zone_warning()) {
+    for warning in
+        config.secret_warnings().into_iter().chain(config.zone_warning()).chain(config.override_warnings())
+    {
         out(&format!("warning: {warning}"));
     }
     if let Some(file) = missing {

@@ -6,7 +6,7 @@ mod restarts;
 mod settings;
 mod view;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -21,6 +21,7 @@ use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_toolkit::access::find::{
     IS_IT_RUNNING, OtherName, Proposal, Target, check_new_addresses, map_of,
 };
+use ringfort_toolkit::access::meta_group::MetaGroup;
 use ringfort_toolkit::process::pause;
 use ringfort_toolkit::status::{self, NodeState, Status, fetch_status_of};
 use ringfort_toolkit::terminal::output::{ColorChoice, Style, counted, out, width};
@@ -31,7 +32,7 @@ use ringfort_wire::settings::{MAXMEMORY, MAXMEMORY_POLICY};
 use serde::Deserialize as _;
 
 use restarts::Restarts;
-pub(super) use settings::{SettingsMode, SettingsPlan};
+pub(super) use settings::SettingsPlan;
 
 /// Maximum number of attempts to plan while the refusals are transient.
 const ATTEMPTS: usize = 10;
@@ -114,8 +115,10 @@ pub(super) struct Planned {
     pub(super) settings: SettingsPlan,
     /// Whether the plan changes more than settings.
     pub(super) changes_members: bool,
-    /// One sentence for each key of the file that the cluster cannot follow, and that the plan leaves out.
+    /// What the operator should know besides the changes, one sentence each.
     pub(super) notes: Vec<String>,
+    /// The keys of the file that the cluster cannot follow, each with the reason.
+    left_out: Vec<(Place, String)>,
     /// Whether some of the notes ask for a restart.
     needs_restart: bool,
     file: String,
@@ -148,13 +151,14 @@ impl Planned {
             }
             let name = file.display().to_string();
             let settings = match scope {
-                Scope::File => SettingsPlan::fetch(&config, &name, &status, SettingsMode::Set),
+                Scope::File => SettingsPlan::fetch(&config, &name, (&map, &status), &|_| true),
                 Scope::Members => Ok(SettingsPlan::default()),
             };
             let restarts = Restarts::fetch(&config, file, &proposal.target(), &status);
             let password_note = restarts::unused_password_note(&config, &status);
-            match settings.and_then(|it| Self::with(config.clone(), wanted, scope, it, &name, (map, status)))
-            {
+            let planned =
+                settings.and_then(|it| Self::with(config.clone(), wanted, scope, it, &name, (map, status)));
+            match planned.and_then(Self::complete) {
                 Ok(mut planned) => {
                     planned.notes.extend(restarts.notes().into_iter().chain(password_note));
                     planned.needs_restart = restarts.is_any_needed();
@@ -170,19 +174,33 @@ impl Planned {
         }
     }
 
-    /// Plans the change from the given map and status to `config`. `file` names the config in messages.
+    /// Refuses a plan that leaves a key out, so that the success of `apply` means that the file holds.
+    fn complete(self) -> Result<Self, Vec<Refusal>> {
+        let refusal = |(place, text)| Refusal { place, text, may_pass: false };
+        if self.left_out.is_empty() {
+            Ok(self)
+        } else {
+            Err(self.left_out.into_iter().map(refusal).collect())
+        }
+    }
+
+    /// Plans as much of `config` as the cluster can follow, with a note for each other key. Of the settings, only those
+    /// that are `due` change. `file` names the config in messages.
     ///
     /// # Errors
     /// The change is refused.
     pub(super) fn new(
         config: Config,
-        mode: SettingsMode,
+        due: &BTreeSet<String>,
         file: &str,
         cluster: (ClusterMap, Status),
     ) -> Result<Self, Vec<Refusal>> {
         let wanted = Wanted::of_config(&config, &cluster.0);
-        let settings = SettingsPlan::fetch(&config, file, &cluster.1, mode)?;
-        Self::with(config, wanted, Scope::File, settings, file, cluster)
+        let settings =
+            SettingsPlan::fetch(&config, file, (&cluster.0, &cluster.1), &|name| due.contains(name))?;
+        let mut planned = Self::with(config, wanted, Scope::File, settings, file, cluster)?;
+        planned.notes.extend(planned.left_out.drain(..).map(|(_, text)| text));
+        Ok(planned)
     }
 
     /// Plans the change to `wanted`, and to the other keys of `config` that are in `scope`.
@@ -230,9 +248,11 @@ impl Planned {
             map.former_nodes.remove(&member.id);
         }
         settings.apply_to(&mut map);
-        let mut notes = Vec::from_iter(config.sharded_note(&map).or_else(|| config.implied_tags_note(&map)));
-        notes.append(&mut settings.notes);
-        notes.extend(leave_out_newer_keys(&mut wanted, &map));
+        let (mut notes, mut left_out) =
+            (std::mem::take(&mut settings.notes), std::mem::take(&mut settings.left_out));
+        left_out.extend(config.sharded_note(&map).map(|text| (Place::Cluster("sharded"), text)));
+        left_out.extend(config.implied_tags_note(&map).map(|text| (Place::Cluster("implied_tags"), text)));
+        left_out.extend(leave_out_newer_keys(&mut wanted, &map).map(|text| (Place::File, text)));
         let keys = Some(&config.cluster).filter(|_| scope == Scope::File);
         let empties_lost_partitions =
             keys.map_or_else(|| map.empties_lost_partitions(), |keys| keys.empties_lost_partitions);
@@ -246,7 +266,8 @@ impl Planned {
         } else if wanted.are_partitions_auto {
             wanted.partitions = auto_count(&map, &wanted, &leaders, observed, rooms);
         } else if wanted.partitions.get() < map.partitions.get() {
-            notes.push(fewer_partitions(wanted.partitions, map.partitions));
+            left_out
+                .push((Place::Cluster("partitions"), fewer_partitions(wanted.partitions, map.partitions)));
             wanted.partitions = map.partitions;
         }
         let split = (wanted.partitions != map.partitions)
@@ -277,6 +298,7 @@ impl Planned {
             settings,
             changes_members,
             notes,
+            left_out,
             needs_restart: false,
             file: file.to_owned(),
         })
@@ -309,23 +331,23 @@ impl Planned {
     }
 }
 
-/// The note for a file that has fewer partitions than its cluster.
+/// The problem of a file that has fewer partitions than its cluster.
 pub(super) fn fewer_partitions(file: PartitionCount, cluster: PartitionCount) -> String {
     format!(
-        "partitions is {}, which only a new cluster gets: this one keeps its {}",
+        "partitions is {}, which only a new cluster gets: this one keeps its {}. Write that number or \"auto\", or remove the key",
         file.get(),
         cluster.get()
     )
 }
 
-/// Leaves out the keys that the cluster's feature level lacks. Returns a note if the file has any.
+/// Leaves out the keys that the cluster's feature level lacks. Returns the reason if the file has any.
 fn leave_out_newer_keys(wanted: &mut Wanted, map: &ClusterMap) -> Option<String> {
     if map.rules().follows_nodes() {
         return None;
     }
     let memory = wanted.nodes.values_mut().map(|node| std::mem::take(&mut node.memory)).max();
     (std::mem::take(&mut wanted.are_partitions_auto) || memory > Some(0)).then(|| {
-        "partitions = \"auto\" and 'memory' are left out until `ringfort upgrade --finish`".to_owned()
+        "partitions = \"auto\" and 'memory' can be applied only after `ringfort upgrade --finish`".to_owned()
     })
 }
 
@@ -362,6 +384,11 @@ pub(super) fn fetch_cluster(config: &Config, target: &Target) -> anyhow::Result<
 /// No node answers.
 pub(super) fn fetch_from_all(config: &Config, file: &str) -> anyhow::Result<(ClusterMap, Status)> {
     with_status(map_of(config, file, epoch_of)?)
+}
+
+/// Fetches the map with its settings and users, through the peer ports.
+fn whole_map(config: &Config, map: &ClusterMap) -> anyhow::Result<ClusterMap> {
+    MetaGroup::of(config, "plan")?.current_map(map).map_err(anyhow::Error::msg)
 }
 
 fn epoch_of(map: &serde_json::Value) -> Option<u64> {

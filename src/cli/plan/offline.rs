@@ -7,10 +7,11 @@ use ringfort_cluster::memory::machine_id;
 use ringfort_cluster::meta::form::first_map;
 use ringfort_cluster::meta::plan::split::SplitRoom;
 use ringfort_cluster::meta::plan::{ObservedCluster, Wanted};
-use ringfort_toolkit::settings::{compare, of_map};
+use ringfort_toolkit::settings::of_map;
 use ringfort_toolkit::terminal::output::bytes;
 use ringfort_wire::map::Machine;
 use ringfort_wire::map::split::FACTOR_MAX;
+use ringfort_wire::settings::PROTECTED_MODE;
 
 use super::{Planned, Scope, SettingsPlan, refused};
 
@@ -29,17 +30,17 @@ pub(super) fn plan(old: &Path, new: &Path) -> anyhow::Result<Planned> {
     map.follow_capacity();
     let room = SplitRoom { factor_max: FACTOR_MAX, disk_bytes: u64::MAX };
     let rooms = map.nodes.iter().map(|node| (node.id.clone(), room)).collect();
-    let (changes, _) = compare(&config.settings, &of_map(&map), map.feature_level);
-    let is_ignored =
-        config.cluster.maxmemory.is_some() && config.cluster.maxmemory != before.cluster.maxmemory;
-    let note = "maxmemory in [cluster] does not change a running cluster, so move it to [settings]";
-    let settings =
-        SettingsPlan { changes, evicts: false, notes: Vec::from_iter(is_ignored.then(|| note.to_owned())) };
+    let mut present = of_map(&map);
+    // That key of `[cluster]` changes by a restart.
+    if !config.settings.contains_key(PROTECTED_MODE) && !present.contains_key(PROTECTED_MODE) {
+        present.extend(config.stated_settings().remove_entry(PROTECTED_MODE));
+    }
+    let settings = SettingsPlan::between(&config, &present, map.feature_level);
     let is_guessed = before.nodes.iter().chain(&config.nodes).any(|node| node.memory == 0);
     let (wanted, observed) = (Wanted::of_config(&config, &map), ObservedCluster::empty(&map));
     let name = new.display().to_string();
     let planned = Planned::observing(config, wanted, Scope::File, settings, &name, (map, &observed, &rooms));
-    let mut planned = planned.map_err(|refusals| refused(new, refusals))?;
+    let mut planned = planned.and_then(Planned::complete).map_err(|refusals| refused(new, refusals))?;
     planned.notes.extend(is_guessed.then(|| {
         format!("nodes without 'memory' in either file share {} on each host", bytes(MACHINE_BYTES))
     }));

@@ -18,6 +18,8 @@ pub(super) struct Restarts {
     needed: BTreeMap<String, Vec<String>>,
     /// The processes that do not say what they were started with.
     unknown: Vec<String>,
+    /// Whether the separate proxy is among them. It may still run at an earlier address.
+    is_proxy_unknown: bool,
     /// What a restart would change although the file does not ask for it.
     surprises: Vec<String>,
 }
@@ -47,6 +49,7 @@ impl Restarts {
                 Some(address) => format!("the [proxy] that should listen at {address}"),
                 None => "the proxy".to_owned(),
             };
+            restarts.is_proxy_unknown = found.is_none();
             restarts.compare(name, found.as_ref(), &StartKeys::of(config, file, None));
         }
         if restarts.changes("protected_mode")
@@ -92,8 +95,9 @@ impl Restarts {
         let advice = self.is_any_needed().then(|| HOW_TO_RESTART.to_owned());
         let unknown = (!self.unknown.is_empty()).then(|| {
             format!(
-                "the keys that only a restart changes are not compared for {}: no answer",
-                self.unknown.join(", ")
+                "no answer from {}: {} and the other keys that need a restart hold only once it is started with this file",
+                self.unknown.join(", "),
+                if self.is_proxy_unknown { "[proxy] listen" } else { "the ports" }
             )
         });
         needed.chain(self.surprises.iter().cloned()).chain(advice).chain(unknown).collect()

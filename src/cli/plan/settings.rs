@@ -1,5 +1,6 @@
 //! The part of a plan that concerns the settings.
 
+use ringfort_cluster::config::settings::SettingValues;
 use ringfort_cluster::config::{Config, Place};
 use ringfort_cluster::meta::plan::{Difference, NodeChange, Plan, Refusal};
 use ringfort_toolkit::access::client::AccessDenied;
@@ -8,15 +9,9 @@ use ringfort_toolkit::status::Status;
 use ringfort_toolkit::terminal::output::bytes;
 use ringfort_transfer::load::EVICTION_RATIO;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::settings::{ACKNOWLEDGE, AUTO, MAXMEMORY, MAXMEMORY_POLICY};
+use ringfort_wire::settings::{ACKNOWLEDGE, AUTO, MAXMEMORY, MAXMEMORY_POLICY, PROTECTED_MODE};
 
-/// What a plan does about a difference in `[settings]`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::cli) enum SettingsMode {
-    Set,
-    /// It only names the difference, since a restart of `ringfort up` must not undo a CONFIG SET.
-    Note,
-}
+use super::whole_map;
 
 /// The settings that a plan changes. The default changes none.
 #[derive(Debug, Default)]
@@ -24,23 +19,26 @@ pub(in crate::cli) struct SettingsPlan {
     pub(in crate::cli) changes: Vec<SettingChange>,
     /// Whether the changes make the cluster evict keys that it has now.
     pub(in crate::cli) evicts: bool,
-    /// One sentence for each difference that stays.
+    /// One sentence for each difference that is not due.
     pub(super) notes: Vec<String>,
+    /// The keys that the cluster cannot follow, each with the reason.
+    pub(super) left_out: Vec<(Place, String)>,
 }
 
 impl SettingsPlan {
-    /// Reads the cluster's settings, and compares them with `config`, which was loaded from `file`.
+    /// Reads the cluster's settings, and compares them with `config`, which was loaded from `file`. Only the settings that
+    /// are `due` change, and other differences get a note.
     ///
     /// # Errors
     /// There are settings to set, and those of the cluster cannot be read.
     pub(super) fn fetch(
         config: &Config,
         file: &str,
-        status: &Status,
-        mode: SettingsMode,
+        (map, status): (&ClusterMap, &Status),
+        due: &dyn Fn(&str) -> bool,
     ) -> Result<Self, Vec<Refusal>> {
-        let of_cluster_section = config.settings_of_cluster_section();
-        if config.settings.is_empty() && of_cluster_section.is_empty() {
+        let wanted = config.stated_settings();
+        if wanted.is_empty() {
             return Ok(Self::default());
         }
         let mut present = match settings::connect_to_newest(status).and_then(|mut it| settings::read(&mut it))
@@ -48,7 +46,7 @@ impl SettingsPlan {
             Ok(present) => present,
             Err(error) => {
                 let text = format!("the settings cannot be compared with the cluster's: {error:#}");
-                if mode == SettingsMode::Note || config.settings.is_empty() {
+                if !wanted.keys().any(|name| due(name)) {
                     return Ok(Self { notes: vec![text], ..Self::default() });
                 }
                 return Err(vec![Refusal {
@@ -59,21 +57,33 @@ impl SettingsPlan {
             }
         };
         present.extend(status.is_maxmemory_auto.then(|| (MAXMEMORY.to_owned(), AUTO.to_owned())));
-        let (mut changes, mut notes) = compare(&config.settings, &present, status.feature_level);
-        if mode == SettingsMode::Note {
-            notes.extend(changes.drain(..).map(|change| {
-                let difference = change.sentence("in [settings]", "in the cluster");
-                format!("{difference}: saving {file} sets it, and so does `ringfort apply`")
-            }));
-        }
-        notes.extend(compare(&of_cluster_section, &present, status.feature_level).0.iter().map(|change| {
-            format!(
-                "{}: that key does not change a running cluster, so move it to [settings], or run `{}`",
-                change.sentence("in [cluster]", "in the running cluster"),
-                change.command()
-            )
+        let mut plan = Self::between(config, &present, status.feature_level);
+        // Each process reads `protected_mode` of `[cluster]` when it starts, so the key is set only where CONFIG SET would
+        // go on overriding it. A stored "no" would otherwise outlive the key, and keep the cluster open.
+        plan.changes.retain(|change| {
+            change.name != PROTECTED_MODE
+                || config.settings.contains_key(PROTECTED_MODE)
+                || whole_map(config, map).ok().is_none_or(|map| map.settings.contains_key(PROTECTED_MODE))
+        });
+        plan.notes.extend(plan.changes.extract_if(.., |change| !due(change.name)).map(|change| {
+            match config.settings.contains_key(change.name) {
+                true => {
+                    let difference = change.sentence("in [settings]", "in the cluster");
+                    format!("{difference}: saving {file} sets it, and so does `ringfort apply`")
+                }
+                false => {
+                    format!("{}: `ringfort apply` sets it", change.sentence("in [cluster]", "in the cluster"))
+                }
+            }
         }));
-        Ok(Self { changes, evicts: false, notes })
+        Ok(plan)
+    }
+
+    /// Compares `config` with the `present` settings of a cluster at feature level `level`.
+    pub(super) fn between(config: &Config, present: &SettingValues, level: u16) -> Self {
+        let (changes, refusals) = compare(&config.stated_settings(), present, level);
+        let left_out = refusals.into_iter().map(|text| (Place::File, text)).collect();
+        Self { changes, notes: config.override_warnings(), left_out, ..Self::default() }
     }
 
     /// Makes the changes in a copy of the map, by which the moves are then judged.
@@ -130,7 +140,6 @@ fn excess(plan: &Plan, map: &ClusterMap, is_evicting: bool) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_cluster::config::settings::SettingValues;
     use ringfort_cluster::meta::plan::{Wanted, plan_change};
     use ringfort_samples::{observe, sample_map};
 

@@ -8,7 +8,7 @@
 //! Every poll recomputes the remaining work ([`decide::todo`]), so the next poll makes up for a failed one.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -37,7 +37,7 @@ use super::decide::{self, Ignored, Todo};
 use super::{LABEL, Plan, node_spec, ports, prepare, report, show};
 use crate::cli::admin::upgrade;
 use crate::cli::apply::{self, ProposalError};
-use crate::cli::plan::{Planned, Scope, SettingsMode, SettingsPlan, fetch_from_all};
+use crate::cli::plan::{Planned, Scope, SettingsPlan, fetch_from_all};
 use crate::node::delete_data;
 
 /// Time between two checks of the file.
@@ -87,8 +87,9 @@ pub(super) struct Reconciler<'a> {
     noted_level: Option<u16>,
     /// Whether the last save has changed keys that the running processes cannot follow.
     has_ignored_keys: bool,
-    /// `Set` from a save of the file until the cluster has its settings.
-    settings_mode: SettingsMode,
+    /// The settings that a save has asked for, until the cluster has them. A start asks for none, since it must not undo
+    /// a CONFIG SET.
+    due_settings: BTreeSet<String>,
     /// The value of `partitions` in the last valid file, if that is a number.
     named_partitions: Option<PartitionCount>,
     /// Whether a save has changed that value. A split cannot be undone, so an edit of another key must not start one.
@@ -169,7 +170,7 @@ impl<'a> Reconciler<'a> {
             raised_level: 0,
             noted_level: None,
             has_ignored_keys: false,
-            settings_mode: SettingsMode::Note,
+            due_settings: BTreeSet::new(),
             named_partitions: up.named_partitions,
             can_split: false,
         }
@@ -271,8 +272,11 @@ impl<'a> Reconciler<'a> {
         }
         report(&format!("{shown} has changed"));
         self.running.cluster.clone_from(&file.cluster);
+        // The shipped file spells out defaults in `[cluster]`, so those keys count only when they are edited.
+        let (before, mut due) = (self.file.stated_settings(), file.stated_settings());
+        due.retain(|name, value| file.settings.contains_key(name) || before.get(name) != Some(value));
+        self.due_settings.extend(due.into_keys());
         self.file = file;
-        self.settings_mode = SettingsMode::Set;
         self.state = State::DUE;
     }
 
@@ -392,9 +396,9 @@ impl<'a> Reconciler<'a> {
         let (mut config, name) = (self.file.clone(), self.file_name());
         let ignored =
             if self.can_split { None } else { decide::keep_partitions(&view.0, &mut config.cluster) };
-        let mode = self.settings_mode;
+        let due = self.due_settings.clone();
         let feature_level = view.0.feature_level;
-        let mut planned = match blocking(move || Planned::new(config, mode, &name, view)).await {
+        let mut planned = match blocking(move || Planned::new(config, &due, &name, view)).await {
             Ok(planned) => planned,
             Err(refusals) => {
                 // A refusal that points at no key of the file is caused by the cluster's state, and may clear.
@@ -410,7 +414,7 @@ impl<'a> Reconciler<'a> {
         planned.notes.extend(ignored.map(|(_, note)| note));
         self.noted_level = (!planned.notes.is_empty()).then_some(planned.map.feature_level);
         if planned.plan.is_empty() {
-            self.settings_mode = SettingsMode::Note;
+            self.due_settings.clear();
             planned.notes.iter().for_each(|note| report(note));
             // The map already matches the file, but its moves may be unfinished, for example after a restart of `up`.
             if apply::is_changing(&planned.map) {
@@ -443,7 +447,7 @@ impl<'a> Reconciler<'a> {
         }
         match blocking(move || apply::propose(&planned, report)).await {
             Ok(epoch) => {
-                self.settings_mode = SettingsMode::Note;
+                self.due_settings.clear();
                 self.epoch = self.epoch.max(epoch);
                 self.state = State::in_progress(epoch);
             }

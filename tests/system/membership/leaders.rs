@@ -1,7 +1,7 @@
 //! The key `leaders`, which gathers the leaders on one node.
 
 use super::drain::{assert_no_failure, done, wait_for_leads, wait_until_healthy};
-use super::moves::{apply, command, healthy_cluster_of};
+use super::moves::{apply, healthy_cluster_of};
 use crate::support::checker::Checker;
 use crate::support::cluster::{Cluster, Options, assert_clean};
 
@@ -72,16 +72,4 @@ fn an_abort_restores_the_key_and_a_fourth_node_spreads_the_leaders() {
     apply(&cluster, &[]);
     wait_for_leads(&cluster, &[4, 4, 4, 4]);
     assert_has(&done(&cluster, &["status"]), "spread, because there are more nodes than replicas");
-}
-
-#[test]
-fn fewer_partitions_get_a_note_and_the_rest_is_applied() {
-    let mut cluster = gathered(Options { partitions: 32, ..Options::default() });
-    cluster.options.partitions = 16;
-    write_leaders(&mut cluster, "n2");
-    assert_has(&apply(&cluster, &[]), "this one keeps its 32");
-    wait_for_leads(&cluster, &[0, 32, 0]);
-    let (code, said) = command(&cluster, &["plan", "FILE"]);
-    assert_eq!(code, Some(0), "{said}");
-    assert_has(&said, "is as FILE says, except for the notes");
 }

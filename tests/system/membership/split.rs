@@ -46,7 +46,7 @@ fn only_apply_splits_and_clients_go_on() {
     cluster.wait_until_digests_are_equal();
     run_until(&cluster, "plan", 0, "nothing to do");
     ask_for(&cluster, 16);
-    run_until(&cluster, "apply", 0, "only a new cluster gets");
+    run_until(&cluster, "apply", 1, "only a new cluster gets");
     let text = fs::read_to_string(cluster.config_path()).expect("the config file");
     cluster.write_config(text.replace("partitions = 16", ""));
     run_until(&cluster, "apply", 0, "nothing to do");

@@ -65,7 +65,7 @@ fn keys_keep_their_slot_in_one_cluster_and_find_theirs_in_another() {
     cluster.start_all();
     assert_eq!(count_keys(&mut cluster.client()), ":40\r\n");
     let plan = ringfort(&["plan", "--json", &cluster.config_path().to_string_lossy()]);
-    assert!(String::from_utf8_lossy(&plan.stdout).contains("which only a new cluster gets"), "{plan:?}");
+    assert!(String::from_utf8_lossy(&plan.stderr).contains("which only a new cluster gets"), "{plan:?}");
 }
 
 fn a_proxy_serves_them(cluster: &Cluster) {

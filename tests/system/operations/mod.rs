@@ -9,6 +9,7 @@ mod feed;
 mod first_hour;
 mod implied_tags;
 mod import;
+mod keys;
 pub(crate) mod metrics;
 mod modules;
 pub(crate) mod operator;

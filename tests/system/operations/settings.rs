@@ -22,7 +22,7 @@ fn save(cluster: &Cluster, settings: &str) {
 
 /// Runs a subcommand, checks its exit code and some parts of its output, and returns the output on one line.
 #[track_caller]
-fn run(cluster: &Cluster, words: &str, code: i32, parts: &[&str]) -> String {
+pub(super) fn run(cluster: &Cluster, words: &str, code: i32, parts: &[&str]) -> String {
     let text = |path: &Path| path.display().to_string();
     let (file, backup) = (text(&cluster.config_path()), text(&cluster.folder.0.join("backup.rdb")));
     let args = words.split(' ').map(|word| match word {
@@ -37,7 +37,7 @@ fn run(cluster: &Cluster, words: &str, code: i32, parts: &[&str]) -> String {
 }
 
 /// Reads a setting at the node, which has it before the proxy.
-fn get(cluster: &Cluster, name: &str) -> String {
+pub(super) fn get(cluster: &Cluster, name: &str) -> String {
     cluster.node_client(0).call(&format!("CONFIG GET {name}")).lines().last().expect("a value").to_owned()
 }
 
@@ -50,10 +50,10 @@ fn a_cluster_is_rebuilt_from_its_file_and_its_backup() {
 
     cluster.options.maxmemory = 2 << 30;
     save(&cluster, "");
-    run(&cluster, "apply FILE", 0, &["except for the notes", "`CONFIG SET maxmemory 2gb`"]);
+    run(&cluster, "apply FILE", 0, &["maxmemory 1gb -> 2gb"]);
     save(&cluster, "maxmemory = '64 KB'\natomic-multikey = false");
-    run(&cluster, "plan FILE", 2, &["~ setting atomic-multikey yes -> no", "maxmemory 1gb -> 65536"]);
-    assert!(!run(&cluster, "apply FILE", 0, &["done in"]).contains("notes"));
+    run(&cluster, "plan FILE", 2, &["~ setting atomic-multikey yes -> no", "maxmemory 2gb -> 65536"]);
+    run(&cluster, "apply FILE", 0, &["done in", "overrides maxmemory in [cluster]"]);
     assert_eq!(["maxmemory", "timeout"].map(|name| get(&cluster, name)), ["65536", "900"]);
 
     let mut client = cluster.client();

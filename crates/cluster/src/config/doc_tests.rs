@@ -47,6 +47,21 @@ fn every_key_has_its_row_and_every_row_its_key() {
     assert_eq!(documented, known);
 }
 
+#[test]
+fn keys_change_as_the_page_says() {
+    let rows = rows(CONFIGURATION, "Keys").into_iter().filter(|row| !row[0].starts_with("**"));
+    for ((section, name, _), row) in keys().into_iter().zip(rows) {
+        let key = super::keys().find(|key| (key.section, key.name) == (section, name)).unwrap();
+        let word = match key.change {
+            Change::Never => "never",
+            Change::Apply => "apply",
+            Change::Restart => "restart",
+            Change::WithPorts => "with the ports",
+        };
+        assert!(row[4].contains(word), "{key}: {}", row[4]);
+    }
+}
+
 /// Builds a config file with three nodes, TLS and every key that the page calls required.
 ///
 /// `without` omits one (section, key), and `more` adds one (section, line).

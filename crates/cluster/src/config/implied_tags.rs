@@ -17,7 +17,7 @@ impl Config {
         }
     }
 
-    /// The note for a file whose `sharded` differs from its cluster. A file without the key accepts either.
+    /// The problem of a file whose `sharded` differs from its cluster. A file without the key accepts either.
     pub fn sharded_note(&self, map: &ClusterMap) -> Option<String> {
         let wanted = self.cluster.is_sharded.filter(|wanted| *wanted != map.implied_tags().is_sharded())?;
         let kept = if wanted { "unsharded" } else { "sharded" };
@@ -27,7 +27,7 @@ impl Config {
         ))
     }
 
-    /// The note for a file that lists other prefixes than its cluster has. A file without the key accepts any list.
+    /// The problem of a file that lists other prefixes than its cluster has. A file without the key accepts any list.
     pub fn implied_tags_note(&self, map: &ClusterMap) -> Option<String> {
         let (listed, kept) = (self.cluster.implied_tags.as_ref()?, map.implied_tags());
         (listed != kept && kept.is_sharded()).then(|| {

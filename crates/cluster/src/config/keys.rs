@@ -2,6 +2,7 @@
 //!
 //! A section is read in the order of its rows. `[settings]` has no rows here: its keys are the names of the settings.
 
+use std::fmt;
 use std::path::Path;
 
 use ringfort_net::sockets::Io;
@@ -34,6 +35,12 @@ pub struct Key {
     pub name: &'static str,
     /// How the key changes.
     pub change: Change,
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.section, self.name)
+    }
 }
 
 /// Returns every key but those of `[settings]`.

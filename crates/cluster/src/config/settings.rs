@@ -51,16 +51,32 @@ impl Config {
         self.cluster.protected_mode.is_some() || self.settings.contains_key(PROTECTED_MODE)
     }
 
-    /// The settings that the file states by a key of `[cluster]`, and that `[settings]` does not override.
-    pub fn settings_of_cluster_section(&self) -> SettingValues {
+    /// The settings that the file states in either section.
+    pub fn stated_settings(&self) -> SettingValues {
+        self.settings_of_cluster_section().into_iter().chain(self.settings.clone()).collect()
+    }
+
+    /// Returns a warning for each key of `[cluster]` that `[settings]` overrides with another value.
+    pub fn override_warnings(&self) -> Vec<String> {
+        let mut overridden = self.settings_of_cluster_section();
+        overridden.retain(|name, value| self.settings.get(name).is_some_and(|other| other != value));
+        let warning = |name: &String| {
+            format!(
+                "{name} in [settings] overrides {} in [cluster]: remove one of them",
+                name.replace('-', "_")
+            )
+        };
+        overridden.keys().map(warning).collect()
+    }
+
+    fn settings_of_cluster_section(&self) -> SettingValues {
         let cluster = &self.cluster;
         let all = [
             (MAXMEMORY, cluster.maxmemory.map(|it| it.to_string())),
             (MAXMEMORY_POLICY, cluster.maxmemory_policy.map(|it| it.name().to_owned())),
             (PROTECTED_MODE, cluster.protected_mode.map(|is_on| if is_on { "yes" } else { "no" }.to_owned())),
         ];
-        let own = all.into_iter().filter(|(name, _)| !self.settings.contains_key(*name));
-        own.filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+        all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
     }
 }
 
@@ -245,8 +261,9 @@ mod tests {
     fn only_written_keys_of_the_cluster_section_state_a_setting() {
         let text =
             LOCAL_TOML.replace("\nmaxmemory =", "\n# maxmemory =") + "[settings]\nprotected-mode = true";
-        let stated = Config::parse(&text, "x.toml").unwrap().settings_of_cluster_section();
-        assert_eq!(Vec::from_iter(stated.into_keys()), [MAXMEMORY_POLICY]);
+        let stated = Config::parse(&text, "x.toml").unwrap().stated_settings();
+        assert_eq!(Vec::from_iter(stated.into_keys()), [MAXMEMORY_POLICY, PROTECTED_MODE]);
+        assert_eq!(with("maxmemory = 7\nprotected-mode = true").unwrap().override_warnings().len(), 1);
     }
 
     #[test]

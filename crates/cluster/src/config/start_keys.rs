@@ -1,6 +1,6 @@
 //! The keys that a process reads only at its start, so that `ringfort plan` can tell which processes need a restart.
 
-use super::{Change, Config, Key, NodeConfig};
+use super::{Change, Config, Key, NodeConfig, keys};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::{Path, absolute};
@@ -37,13 +37,14 @@ impl StartKeys {
         own.cluster.protected_mode.get_or_insert(true);
         // A port that is switched off is the same as one that is omitted.
         let values = own.sections().into_iter().flatten().filter(|(_, value)| *value != false);
-        let keys =
-            values.filter(|(key, _)| key.change == Change::Restart && is_read(key)).map(|(key, value)| {
+        let keys = values
+            .filter(|(key, _)| matches!(key.change, Change::Restart | Change::WithPorts) && is_read(key))
+            .map(|(key, value)| {
                 let hashes = match value.as_str().filter(|_| key.name.ends_with("_file")) {
                     Some(path) => hashes_of_path(Path::new(path), file),
                     None => [hash(value.to_string().as_bytes())].into(),
                 };
-                StartKey { name: format!("{} {}", key.section, key.name), hashes }
+                StartKey { name: key.to_string(), hashes }
             });
         Self(keys.collect())
     }
@@ -51,7 +52,17 @@ impl StartKeys {
     /// Returns the keys that only one side has, or that have different values.
     pub fn differences<'a>(&'a self, other: &'a Self) -> BTreeSet<&'a str> {
         let all = self.0.iter().chain(&other.0);
-        all.filter(|key| !self.has(key) || !other.has(key)).map(|key| key.name.as_str()).collect()
+        let mut names: BTreeSet<&str> =
+            all.filter(|key| !self.has(key) || !other.has(key)).map(|key| key.name.as_str()).collect();
+        // A file may describe the same ports with and without such a key.
+        let is_port =
+            |key: &Key| key.change == Change::Restart && ["[proxy]", "[[node]]"].contains(&key.section);
+        if !keys().filter(is_port).any(|key| names.contains(key.to_string().as_str())) {
+            keys()
+                .filter(|key| key.change == Change::WithPorts)
+                .for_each(|key| _ = names.remove(key.to_string().as_str()));
+        }
+        names
     }
 
     fn has(&self, key: &StartKey) -> bool {

@@ -119,6 +119,14 @@ impl MetaGroup {
         Prober { hello: self.hello.clone(), secret: self.secret.as_ref(), timeout: REQUEST_TIMEOUT }
     }
 
+    /// Returns the committed map of the cluster of `map`, with the users and settings that RINGFORT MAP leaves out.
+    ///
+    /// # Errors
+    /// The text of the error reply: the meta group has not answered.
+    pub fn current_map(&self, map: &ClusterMap) -> Result<ClusterMap, String> {
+        self.write(map, &MetaChange::Users(ringfort_wire::acl::Change::default()))
+    }
+
     /// Submits a change, and returns a map that includes it. A change of who is admitted then holds everywhere.
     ///
     /// # Errors
