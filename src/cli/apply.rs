@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
-use ringfort_cluster::config::Config;
+use ringfort_cluster::config::{Config, closing_change};
 use ringfort_cluster::meta::plan::split::listed;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_ring::NodeId;
@@ -214,7 +214,14 @@ pub(super) fn propose(planned: &Planned, report: fn(&str)) -> Result<u64, Propos
     let write = |map: &ClusterMap, change: &MetaChange| meta_group.write(map, change);
     let mut steps = PlanSteps::new(&write);
     let mut request = planned.plan.request(&planned.map, &planned.wanted);
-    // The split goes first, so that nothing has changed if it is cancelled.
+    // An open cluster must not wait for a split, which may be cancelled.
+    if let Some(password) = &planned.settings.password {
+        let map = meta_group.current_map(&planned.map).map_err(ProposalError::Unconfirmed)?;
+        if let Some(change) = closing_change(&map, password).map_err(ProposalError::Refused)? {
+            steps.write(&map, &change)?;
+        }
+    }
+    // The split precedes the other changes, so that none of them is made if it is cancelled.
     if planned.wanted.partitions != planned.map.partitions {
         let map = split::run(&mut steps, &planned.map, planned.wanted.partitions, report)?;
         if planned.plan.is_provisional {
@@ -234,6 +241,8 @@ pub(super) fn propose(planned: &Planned, report: fn(&str)) -> Result<u64, Propos
         if !planned.changes_members {
             return Ok(map.planned_epoch);
         }
+    } else if !planned.changes_members {
+        return Ok(planned.map.planned_epoch);
     }
     let mut map = steps.write(&planned.map, &MetaChange::Apply(Box::new(request)))?;
     if planned.wanted.fsync != planned.map.wants_fsync() {

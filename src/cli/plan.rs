@@ -2,6 +2,7 @@
 
 mod lost_partitions;
 mod offline;
+mod password;
 mod restarts;
 mod settings;
 mod view;
@@ -15,7 +16,7 @@ use anyhow::Context as _;
 use ringfort_cluster::config::{Config, ConfigError, Place};
 use ringfort_cluster::meta::plan::split::{SplitRoom, auto_count, plan_split};
 use ringfort_cluster::meta::plan::{
-    ObservedCluster, ObservedGroup, ObservedNode, Plan, Refusal, Wanted, plan_change,
+    Difference, ObservedCluster, ObservedGroup, ObservedNode, Plan, Refusal, Wanted, plan_change,
 };
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_toolkit::access::find::{
@@ -44,7 +45,7 @@ const CHANGES: u8 = 2;
 /// Show what applying a config file would do, without changing anything.
 ///
 /// Compares the file's nodes, their weights, zones, memory and addresses, `partitions`, `replicas`, `leaders`, `durability`,
-/// `lost_partitions`, the limits on moves and the settings with the running cluster. Prints what would move where, what that
+/// `lost_partitions`, `password_file`, the limits on moves and the settings with the running cluster. Prints what would move where, what that
 /// costs, and any warnings. It also names the processes that need a restart for other keys, such as those of TLS.
 ///
 /// HOLDS counts the partitions of which a node has a replica, and LEADS those that it should lead. PEAK is the data
@@ -155,12 +156,11 @@ impl Planned {
                 Scope::Members => Ok(SettingsPlan::default()),
             };
             let restarts = Restarts::fetch(&config, file, &proposal.target(), &status);
-            let password_note = restarts::unused_password_note(&config, &status);
             let planned =
                 settings.and_then(|it| Self::with(config.clone(), wanted, scope, it, &name, (map, status)));
             match planned.and_then(Self::complete) {
                 Ok(mut planned) => {
-                    planned.notes.extend(restarts.notes().into_iter().chain(password_note));
+                    planned.notes.extend(restarts.notes());
                     planned.needs_restart = restarts.is_any_needed();
                     return Ok(planned);
                 }
@@ -288,6 +288,10 @@ impl Planned {
         let changes_members = !plan.is_empty();
         plan.warnings.extend(config.zone_warning().filter(|_| changes_members));
         settings.add_to(&mut plan, &map);
+        if let Some(path) = config.cluster.password_file.as_ref().filter(|_| settings.password.is_some()) {
+            let (from, to) = (Some(String::new()), Some(path.display().to_string()));
+            plan.changes.push(Difference { node: None, key: "password_file", from, to });
+        }
         Ok(Self {
             config,
             map,

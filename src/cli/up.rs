@@ -186,8 +186,9 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
 /// Decides what to start, from the config file and the cluster that is already in the data folder, if any.
 fn start(config: Config, file: &Path, data_dir: &Path) -> anyhow::Result<decide::Start> {
     let map = prepare::newest_map(data_dir)?;
-    // Only a cluster that has yet to form needs the file. Later it merely lets `up` authenticate.
-    let is_gone = map.is_some() && config.cluster.password_file.as_deref().is_some_and(|path| !path.exists());
+    // Only a cluster that has never had a password needs the file. Later it may be deleted.
+    let has_served = map.as_ref().is_some_and(|map| !map.is_default_user_untouched());
+    let is_gone = has_served && config.cluster.password_file.as_deref().is_some_and(|path| !path.exists());
     if !is_gone && let Some(password) = config.load_password()? {
         ringfort_client::Login::use_password_file(password);
     }
@@ -213,9 +214,11 @@ async fn run_cluster(plan: &Plan) -> anyhow::Result<()> {
         plan.data_dir.display()
     ));
     let mut reconciler = Reconciler::new(plan, phases.clone());
-    let proxy = Child::start(proxy_spec(plan), Phase::StopProxy, phases);
+    let mut proxy = None;
 
     let serve = async {
+        ready::wait_for_password(plan).await;
+        proxy = Some(Child::start(proxy_spec(plan), Phase::StopProxy, phases));
         ready::wait(ready::Proxy::of(plan), |problem| {
             report(&format!("still waiting for the cluster: {problem}"))
         })
@@ -232,7 +235,7 @@ async fn run_cluster(plan: &Plan) -> anyhow::Result<()> {
     let is_killed = || *phase.borrow() == Phase::Kill;
     // Stop the proxy first, so that the nodes can still answer its requests in flight.
     phase.send_replace(Phase::StopProxy);
-    let mut is_clean = ended(vec![proxy], &mut stop_signals, &phase).await;
+    let mut is_clean = ended(Vec::from_iter(proxy), &mut stop_signals, &phase).await;
     // After a kill the phase is already past `StopNodes`, and must not move back.
     if !is_killed() {
         phase.send_replace(Phase::StopNodes);

@@ -126,12 +126,6 @@ impl Control {
                  once with --rebuild",
                 self.node
             );
-            if map.is_open() && self.config.cluster.password_file.is_some() {
-                tracing::warn!(
-                    "the cluster has no password: password_file applies only when a cluster forms; run `redis-cli acl \
-                     setuser default '>PASSWORD'`"
-                );
-            }
             return self.stored_or_successor(map).await;
         }
         // A new cluster, or a new folder's seats, would take the place of the replicas in the logs.

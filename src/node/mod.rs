@@ -18,6 +18,7 @@ mod listeners;
 mod maps;
 mod memory;
 mod metrics;
+mod password;
 mod peer_port;
 mod readiness;
 mod refusals;

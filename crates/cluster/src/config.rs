@@ -33,6 +33,7 @@ pub use auto::OrAuto;
 pub use hosts::Hosts;
 pub use keys::{Change, Key, keys};
 pub use leaders::LEADERS_AUTO;
+pub use password::closing_change;
 pub use place::Place;
 pub use secret::read as read_peer_secret;
 pub use start_keys::StartKeys;
@@ -115,7 +116,7 @@ pub struct ClusterConfig {
     /// Whether only loopback clients are served while there is no password. CONFIG SET overrides it. `None` if the file
     /// lacks the key, which counts as `true`.
     pub protected_mode: Option<bool>,
-    /// File with the first password of the user `default`. A relative path is relative to the config file's folder.
+    /// File with the password that `default` gets if it has none. A relative path is relative to the config file's folder.
     pub password_file: Option<PathBuf>,
     /// [`LEADERS_AUTO`](leaders::LEADERS_AUTO), a node or a zone. Empty if the leaders are spread. `None` if the file lacks
     /// the key.

@@ -7,6 +7,7 @@ use ringfort_client::terminal::escape;
 use ringfort_client::tls;
 use ringfort_cluster::config::settings::{SettingValues, storable};
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_resp::ErrorClass;
 use ringfort_resp::reply::Value;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::settings::{AUTO, CLIENT_OUTPUT_BUFFER_LIMIT, MAXMEMORY, PROTECTED_MODE};
@@ -161,7 +162,12 @@ pub fn connect_without_password(status: &Status) -> impl Iterator<Item = Client>
     running_nodes(status).into_iter().filter_map(|at| {
         let open = |address| Client::open(at, address, tls::installed()).ok();
         let mut client = resolve(at).ok()?.into_iter().find_map(open)?;
-        client.call(&["PING"]).is_ok().then_some(client)
+        // Only a client that is admitted can lack a right.
+        let is_admitted = matches!(
+            ErrorClass::of_value(&client.try_call(&["PING"]).ok()?),
+            None | Some(ErrorClass::NoPerm)
+        );
+        is_admitted.then_some(client)
     })
 }
 

@@ -103,13 +103,3 @@ impl Restarts {
         needed.chain(self.surprises.iter().cloned()).chain(advice).chain(unknown).collect()
     }
 }
-
-/// Returns a note if the file has a `password_file` while the cluster asks for no password. No restart changes that.
-pub(super) fn unused_password_note(config: &Config, status: &Status) -> Option<String> {
-    config.cluster.password_file.as_deref()?;
-    settings::connect_without_password(status).next()?;
-    Some(
-        "the cluster has no password: password_file applies only when a cluster forms; now use ACL SETUSER"
-            .to_owned(),
-    )
-}

@@ -11,12 +11,14 @@ use ringfort_transfer::load::EVICTION_RATIO;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::settings::{ACKNOWLEDGE, AUTO, MAXMEMORY, MAXMEMORY_POLICY, PROTECTED_MODE};
 
-use super::whole_map;
+use super::{password, whole_map};
 
 /// The settings that a plan changes. The default changes none.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(in crate::cli) struct SettingsPlan {
     pub(in crate::cli) changes: Vec<SettingChange>,
+    /// The content of `password_file`, if the cluster has no password.
+    pub(in crate::cli) password: Option<String>,
     /// Whether the changes make the cluster evict keys that it has now.
     pub(in crate::cli) evicts: bool,
     /// One sentence for each difference that is not due.
@@ -26,12 +28,26 @@ pub(in crate::cli) struct SettingsPlan {
 }
 
 impl SettingsPlan {
-    /// Reads the cluster's settings, and compares them with `config`, which was loaded from `file`. Only the settings that
+    /// Compares the cluster's settings and password with `config`, which was loaded from `file`. Only the settings that
     /// are `due` change, and other differences get a note.
     ///
     /// # Errors
     /// There are settings to set, and those of the cluster cannot be read.
     pub(super) fn fetch(
+        config: &Config,
+        file: &str,
+        (map, status): (&ClusterMap, &Status),
+        due: &dyn Fn(&str) -> bool,
+    ) -> Result<Self, Vec<Refusal>> {
+        let mut plan = Self::fetch_settings(config, file, (map, status), due)?;
+        match password::plan(config, map, status) {
+            Ok(password) => plan.password = password,
+            Err(error) => plan.left_out.push((Place::Cluster("password_file"), format!("{error:#}"))),
+        }
+        Ok(plan)
+    }
+
+    fn fetch_settings(
         config: &Config,
         file: &str,
         (map, status): (&ClusterMap, &Status),

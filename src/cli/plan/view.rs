@@ -95,7 +95,9 @@ fn with_notes(mut lines: Vec<String>, plan: &Plan, notes: &[String], style: Styl
 }
 
 fn is_setting(difference: &Difference) -> bool {
-    difference.node.is_none() && ringfort_wire::settings::find(difference.key.as_bytes()).is_some()
+    let key = difference.key;
+    difference.node.is_none()
+        && (key == "password_file" || ringfort_wire::settings::find(key.as_bytes()).is_some())
 }
 
 /// Formats one difference: `+ n4  127.0.0.1:7004`, `- n3  127.0.0.1:7003` or `~ n2  weight 1 -> 2`.

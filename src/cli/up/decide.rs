@@ -21,13 +21,6 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>)
     let mut ignored = keep_name(&running.cluster.name, &mut file.cluster);
     let mut ignore = |place, text: &str| ignored.push((place, text.to_owned()));
     let (now, new) = (&running.cluster, &mut file.cluster);
-    if now.password_file != new.password_file {
-        new.password_file.clone_from(&now.password_file);
-        ignore(
-            Place::Cluster("password_file"),
-            "password_file applies only when a cluster forms; now use ACL SETUSER",
-        );
-    }
     if now.peer_secret_file != new.peer_secret_file {
         new.peer_secret_file.clone_from(&now.peer_secret_file);
         ignore(

@@ -271,7 +271,13 @@ impl<'a> Reconciler<'a> {
             return;
         }
         report(&format!("{shown} has changed"));
-        self.running.cluster.clone_from(&file.cluster);
+        let before = std::mem::replace(&mut self.running.cluster, file.cluster.clone());
+        // A node that restarts would otherwise set the password of a key that is gone.
+        if before.password_file != file.cluster.password_file
+            && let Err(error) = self.write_generated_config()
+        {
+            tracing::debug!(%error, "the processes get the new password_file with the file's other changes");
+        }
         // The shipped file spells out defaults in `[cluster]`, so those keys count only when they are edited.
         let (before, mut due) = (self.file.stated_settings(), file.stated_settings());
         due.retain(|name, value| file.settings.contains_key(name) || before.get(name) != Some(value));

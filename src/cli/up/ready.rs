@@ -51,6 +51,18 @@ impl Proxy {
     }
 }
 
+/// Waits while the nodes give an open cluster the password of `password_file`. The proxy would serve anybody meanwhile.
+pub(super) async fn wait_for_password(plan: &super::Plan) {
+    let is_open =
+        || super::prepare::newest_map(&plan.data_dir).ok().flatten().is_some_and(|map| map.is_open());
+    if plan.config.cluster.password_file.as_deref().is_some_and(Path::exists) && is_open() {
+        super::report("the cluster has no password: waiting until it has that of password_file");
+        while is_open() {
+            sleep(POLL).await;
+        }
+    }
+}
+
 /// Waits until every partition answers through `proxy`. Calls `report` with the current problem every
 /// few seconds.
 pub(super) async fn wait(proxy: Proxy, report: impl Fn(&str)) {

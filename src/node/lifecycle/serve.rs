@@ -58,6 +58,7 @@ pub(super) async fn serve(
         spawn_local(Rc::clone(control).report_sentinel());
         spawn_local(Rc::clone(control).await_level_of_leases());
         control.start_access_lease();
+        control.close_open_cluster().await?;
         services.tls_thread = accept_clients(node, ports, inboxes)?;
         tokio::join!(access_confirmed, give_proxy_its_map(control, services.proxy.as_ref()));
         report_ready(node);

@@ -1,6 +1,7 @@
 //! After a successful `apply`, each key of the file is in force, or named as needing a restart.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 
 use ringfort_cluster::config::settings::storable;
@@ -9,9 +10,10 @@ use ringfort_wire::ClusterMap;
 use ringfort_wire::settings::Kind;
 
 use super::settings::{get, run};
+use crate::support::client::call_at;
 use crate::support::cluster::{Cluster, HAND_OVER, Options, START};
 use crate::support::tool::{exits_with, subcommand};
-use crate::support::wait::eventually;
+use crate::support::wait::{contains, eventually};
 
 const TLS: &str = "[tls] cert_file = 'c'; [tls] key_file = 'k'";
 
@@ -33,6 +35,24 @@ fn edited(text: &str, edits: &str) -> String {
     lines.join("\n")
 }
 
+fn write_secret(cluster: &Cluster, text: &str) {
+    let path = cluster.folder.write("secret", text);
+    fs::set_permissions(path, fs::Permissions::from_mode(0o600)).expect("the mode is set");
+}
+
+fn add_password_file(cluster: &Cluster) {
+    cluster.write_config(edited(&cluster.config_text(), "[cluster] password_file = 'secret'"));
+}
+
+/// Waits until `address` asks for the password, and checks that it serves no key before that.
+fn assert_closed(address: SocketAddr) {
+    eventually("a port that asks for the password", START, || {
+        let reply = call_at(address, "GET k")?;
+        assert!(reply.starts_with('-'), "{reply}");
+        contains(reply, "-NOAUTH")
+    });
+}
+
 fn keys_that(change: Change) -> impl Iterator<Item = Key> {
     keys().filter(move |key| key.change == change)
 }
@@ -45,7 +65,7 @@ fn apply_puts_each_key_in_force_that_can_change() {
     cluster.write_config(&text);
     cluster.start_all();
     type IsInForce<'a> = &'a dyn Fn(&ClusterMap) -> bool;
-    // A password would keep this test's own clients out.
+    // A password would keep this test's own clients out, so it has tests of its own.
     for key in keys_that(Change::Apply).filter(|key| key.name != "password_file") {
         let (value, is_in_force): (&str, IsInForce<'_>) = match key.name {
             "partitions" => ("64", &|map| map.partitions.get() == 64 && !map.sizing().are_partitions_auto),
@@ -109,8 +129,7 @@ fn apply_puts_each_setting_in_force() {
 #[test]
 fn each_key_that_needs_a_restart_is_named() {
     let cluster = Cluster::one_node();
-    let secret = cluster.folder.write("secret", "0123456789abcdef");
-    fs::set_permissions(secret, fs::Permissions::from_mode(0o600)).expect("the mode is set");
+    write_secret(&cluster, "0123456789abcdef");
     // The tools ask at `client` and `listen`, so those addresses lead to this cluster. Nothing asks at the others.
     let (node, unused) = (&cluster.addresses[0], "'127.0.0.1:1'");
     let tls = format!("{TLS}; [[node]] tls_proxy = '127.0.0.1:2'");
@@ -189,5 +208,64 @@ fn up_sets_the_keys_of_the_cluster_section_that_a_save_changes() {
     cluster.write_config(edited(&cluster.config_text(), "[cluster] maxmemory_policy = 'allkeys-lru'"));
     up.wait_until_it_says("done in");
     assert_eq!(["maxmemory", "maxmemory-policy"].map(|name| get(&cluster, name)), ["8388608", "allkeys-lru"]);
+    up.stop();
+}
+
+#[test]
+fn apply_closes_an_open_cluster_and_replaces_no_password() {
+    let cluster = Cluster::one_node();
+    add_password_file(&cluster);
+    run(&cluster, "apply FILE", 1, &["the cluster has no password", "(password_file) cannot be read"]);
+    write_secret(&cluster, "sesame\n");
+    assert!(!run(&cluster, "plan FILE", 2, &["password_file (none) ->"]).contains("sesame"));
+    run(&cluster, "apply FILE", 0, &["done in"]);
+    [cluster.proxy_address, cluster.addresses[0].proxy, cluster.addresses[0].client]
+        .into_iter()
+        .for_each(assert_closed);
+    run(&cluster, "apply FILE", 0, &["nothing to do"]);
+    write_secret(&cluster, "other\n");
+    let at = format!("redis://:sesame@{}", cluster.addresses[0].client);
+    run(&cluster, &format!("apply FILE --at {at}"), 1, &["another password than password_file"]);
+}
+
+#[test]
+fn a_starting_node_closes_an_open_cluster_and_undoes_no_later_password() {
+    let mut cluster = Cluster::one_node();
+    let node = cluster.addresses[0].client;
+    cluster.stop_all();
+    add_password_file(&cluster);
+    cluster
+        .node_with(0, &cluster.config_path(), &cluster.node_folder(0))
+        .fails_with("(password_file) cannot be read");
+    write_secret(&cluster, "sesame\n");
+    for (password, rules) in [("sesame", "resetpass >later"), ("later", "nopass")] {
+        cluster.start_node(0);
+        assert_closed(node);
+        let mut client = cluster.node_client(0);
+        assert_eq!(client.call(&format!("AUTH {password}")), "+OK\r\n");
+        eventually("a change", START, || {
+            contains(client.call(&format!("ACL SETUSER default {rules}")), "+OK")
+        });
+        cluster.stop_node(0);
+    }
+    // The file has served, and the password was removed on purpose.
+    fs::remove_file(cluster.folder.join("secret")).expect("the file is deleted");
+    cluster.start_all();
+}
+
+#[test]
+fn up_closes_an_open_cluster_at_a_save_and_at_its_start() {
+    let cluster = Cluster::prepare(Options::one_node());
+    let mut up = cluster.start_up(&cluster.data);
+    up.wait_until_it_says("is ready on");
+    write_secret(&cluster, "sesame\n");
+    add_password_file(&cluster);
+    up.wait_until_it_says("done in");
+    assert_closed(cluster.proxy_address);
+    let mut client = cluster.client();
+    assert_eq!(client.call("AUTH sesame") + &client.call("ACL SETUSER default nopass"), "+OK\r\n+OK\r\n");
+    up.stop();
+    let mut up = cluster.start_up(&cluster.data);
+    assert_closed(cluster.proxy_address);
     up.stop();
 }

@@ -105,8 +105,8 @@ fn apply_names_the_processes_and_keys_that_need_a_restart() {
     cluster.start_all();
     let text = cluster.config_text().replace(&format!("metrics = \"{}\"", cluster.addresses[0].metrics), "");
     let write = |text: &str| cluster.write_config(text);
-    write(&text.replace("[cluster]", "[cluster]\npassword_file = 'password'"));
-    run(&cluster, "plan FILE --json", 0, &["the cluster has no password", "n1 needs a restart"]);
+    write(&text);
+    run(&cluster, "plan FILE --json", 0, &["n1 needs a restart"]);
     write(&format!("{text}[log]\nformat = 'json'"));
     let parts = [
         "cluster test needs a restart",

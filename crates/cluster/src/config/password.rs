@@ -1,6 +1,8 @@
-//! The key `password_file`, which gives the user `default` its password when a cluster forms.
+//! The key `password_file`, which gives the user `default` a password while it has none.
 
 use super::{Config, secret_file};
+use ringfort_wire::acl::{DEFAULT_USER, Request};
+use ringfort_wire::{ClusterMap, MetaChange};
 
 /// Most bytes of the password, as for `requirepass`.
 const PASSWORD_BYTES_MAX: usize = 512;
@@ -21,6 +23,17 @@ impl Config {
         })?;
         Ok(Some(password.to_owned()))
     }
+}
+
+/// Returns the change that gives `default` this password and keeps its rights, if `map` asks for none. It is a
+/// compare-and-set, so it never replaces a password that `map` does not show yet.
+///
+/// # Errors
+/// The text of the error reply.
+pub fn closing_change(map: &ClusterMap, password: &str) -> Result<Option<MetaChange>, String> {
+    let rule = format!(">{password}");
+    let change = || Request::set(DEFAULT_USER.as_bytes(), [rule.as_bytes()].into_iter())?.to_change(map);
+    map.is_open().then(|| change().map(MetaChange::Users)).transpose()
 }
 
 fn parse(bytes: &[u8]) -> Option<&str> {

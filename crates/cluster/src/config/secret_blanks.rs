@@ -15,7 +15,7 @@ impl Config {
             && let Some(flaw) = flaw(&password)
         {
             warnings.push(format!(
-                "the password in {} {flaw}, which clients must send too: remove it before the cluster forms, or later \
+                "the password in {} {flaw}, which clients must send too: remove it before the cluster has it, or later \
                  change the password with ACL SETUSER",
                 path.display()
             ));

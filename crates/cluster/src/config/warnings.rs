@@ -53,8 +53,8 @@ impl Config {
             None => format!("clients of other machines at {}", addresses.first()?),
         };
         Some(format!(
-            "until there is a password, protected mode refuses {refused}: set password_file, and if the cluster has formed \
-             without a password, run `ringfort users --reset-default`; to serve anybody, set protected_mode = false"
+            "until there is a password, protected mode refuses {refused}: set password_file, and if the cluster runs \
+             already, restart a node or run `ringfort users --reset-default`; to serve anybody, set protected_mode = false"
         ))
     }
 

@@ -39,6 +39,11 @@ impl ClusterMap {
         }
     }
 
+    /// Whether `default` is as a cluster without a password forms with it, so that nobody has opened the cluster on purpose.
+    pub fn is_default_user_untouched(&self) -> bool {
+        self.stored_user(DEFAULT_USER).is_none() && !self.settings.contains_key(REQUIREPASS)
+    }
+
     /// Whether the user `name` is on, has this password, and may send `command`, such as `["RINGFORT", "NODE"]`.
     ///
     /// This parses the user's rules, which takes some tens of microseconds.
