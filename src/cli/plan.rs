@@ -5,6 +5,7 @@ mod offline;
 mod password;
 mod restarts;
 mod settings;
+mod twin;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -137,9 +138,12 @@ impl Planned {
         loop {
             let (mut map, status) = fetch_cluster(&config, &proposal.target())
                 .map_err(|error| with_places(error, &config, file))?;
-            if proposal.at.is_some() {
+            let twin_note = if proposal.at.is_some() {
                 check_new_addresses(&config, &file.display().to_string(), &map)?;
-            }
+                None
+            } else {
+                twin::check(&config, &map, &status)?
+            };
             let mut wanted = Wanted::of_config(&config, &map);
             if proposal.without_new_nodes {
                 leave_out_new_nodes(&mut wanted, &map)?;
@@ -160,7 +164,7 @@ impl Planned {
                 settings.and_then(|it| Self::with(config.clone(), wanted, scope, it, &name, (map, status)));
             match planned.and_then(Self::complete) {
                 Ok(mut planned) => {
-                    planned.notes.extend(restarts.notes());
+                    planned.notes.extend(twin_note.into_iter().chain(restarts.notes()));
                     planned.needs_restart = restarts.is_any_needed();
                     return Ok(planned);
                 }

@@ -173,6 +173,12 @@ fn new_nodes_leave_the_empty_cluster_that_they_have_formed_but_none_with_keys() 
     eventually("no key", START, || {
         new.keys_on(1).and_then(|keys| if keys == 0 { Ok(()) } else { Err(String::new()) })
     });
+    // Without `--at`, only the file's proxy leads to the old cluster.
+    assert!(command(&new, &["apply", "FILE"]).1.contains("name an old node with --at"));
+    let text = fs::read_to_string(new.config_path()).expect("the file");
+    new.write_config(text.replace(&new.proxy_address.to_string(), &old.proxy_address.to_string()));
+    let (code, said) = command(&new, &["apply", "FILE", "--yes"]);
+    assert!(code == Some(1) && said.contains(&format!("add --at {}", old.proxy_address)), "{said}");
     let (code, said) = replace();
     assert_eq!(code, Some(0), "{said}");
     eventually("the keys", START, || contains(call("DBSIZE"), ":10"));
