@@ -9,16 +9,16 @@ image:
   pullSecrets: []
 
 # Keys of the config file's [cluster] section; see docs/reference/configuration.md. Any other key of that section can be added.
-# A new installation has the defaults of that page. An upgrade keeps the partitions, leaders, implied_tags and maxmemory that
-# the release has, unless they are given here. Use `settings` to change maxmemory later.
+# A new installation has the defaults of that page. An upgrade keeps the partitions, leaders and implied_tags that the release
+# has, unless they are given here. Each upgrade and rollback sets the keys that are given, even if a lower maxmemory evicts.
 cluster:
   replicas: 3
   durability: fsync
-  # It is read at the first start only. Later, use `settings`.
-  maxmemory_policy: noeviction
+  # maxmemory: 2gb
+  # maxmemory_policy: allkeys-lru
 
-# The config file's [settings], by the names of CONFIG SET. For example: {maxmemory: 2gb, notify-keyspace-events: Ex}
-# Each upgrade and rollback sets those listed, without asking, even if a lower maxmemory evicts. Others are left alone.
+# The config file's [settings], by the names of CONFIG SET. For example: {maxclients: 20000, notify-keyspace-events: Ex}
+# Each upgrade and rollback sets those listed, without asking. Others are left alone.
 settings: {}
 
 nodes:

@@ -57,7 +57,7 @@ password_file = "/run/ringfort/password"
 {{- /* An upgrade keeps these lines and adds none: a node of the release before may restart, and has other defaults. */}}
 {{- $kept := (lookup "v1" "ConfigMap" .Release.Namespace $name).data | default dict }}
 {{- $section := get $kept "cluster.toml" | splitList "\n\n" | first }}
-{{- range $key := list "partitions" "leaders" "implied_tags" "maxmemory" }}
+{{- range $key := list "partitions" "leaders" "implied_tags" }}
 {{- if not (hasKey $.Values.cluster $key) }}
 {{- with regexFind (printf "(?m)^%s = .*" $key) $section }}
 {{ . }}
