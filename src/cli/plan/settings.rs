@@ -9,7 +9,9 @@ use ringfort_toolkit::status::Status;
 use ringfort_toolkit::terminal::output::bytes;
 use ringfort_transfer::load::EVICTION_RATIO;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::settings::{ACKNOWLEDGE, AUTO, MAXMEMORY, MAXMEMORY_POLICY, PROTECTED_MODE};
+use ringfort_wire::settings::{
+    ACKNOWLEDGE, AUTO, MAXMEMORY, MAXMEMORY_POLICY, PIPELINE_ORDER, PROTECTED_MODE,
+};
 
 use super::{password, whole_map};
 
@@ -73,6 +75,12 @@ impl SettingsPlan {
             }
         };
         present.extend(status.is_maxmemory_auto.then(|| (MAXMEMORY.to_owned(), AUTO.to_owned())));
+        // Cluster ports keep the weaker order until the setting is stored, even with its default value.
+        if wanted.get(PIPELINE_ORDER).is_some_and(|order| order == "connection")
+            && whole_map(config, map).is_ok_and(|map| !map.settings.contains_key(PIPELINE_ORDER))
+        {
+            present.insert(PIPELINE_ORDER.to_owned(), "key".to_owned());
+        }
         let mut plan = Self::between(config, &present, status.feature_level);
         // Each process reads `protected_mode` of `[cluster]` when it starts, so the key is set only where CONFIG SET would
         // go on overriding it. A stored "no" would otherwise outlive the key, and keep the cluster open.

@@ -100,6 +100,8 @@ fn apply_puts_each_key_in_force_that_can_change() {
 #[test]
 fn apply_puts_each_setting_in_force() {
     let cluster = Cluster::one_node();
+    cluster.write_config(edited(&cluster.config_text(), "[settings] pipeline-order = 'connection'"));
+    run(&cluster, "apply FILE", 0, &["pipeline-order key -> connection"]);
     let values = Vec::from_iter(storable().map(|setting| {
         let now = get(&cluster, setting.name);
         let value = match (setting.name, setting.kind) {
