@@ -11,7 +11,7 @@ use ringfort_wire::settings::Kind;
 
 use super::settings::{get, run};
 use crate::support::client::call_at;
-use crate::support::cluster::{Cluster, HAND_OVER, Options, START};
+use crate::support::cluster::{Cluster, HAND_OVER, Options, START, free_ports};
 use crate::support::tool::{exits_with, subcommand};
 use crate::support::wait::{contains, eventually};
 
@@ -132,8 +132,8 @@ fn apply_puts_each_setting_in_force() {
 fn each_key_that_needs_a_restart_is_named() {
     let cluster = Cluster::one_node();
     write_secret(&cluster, "0123456789abcdef");
-    // The tools ask at `client` and `listen`, so those addresses lead to this cluster. Nothing asks at the others.
-    let (node, unused) = (&cluster.addresses[0], "'127.0.0.1:1'");
+    // The tools ask at `client` and `listen`, so those get an address of this test. Nothing asks at the others.
+    let (free, unused) = (free_ports(1)[0], "'127.0.0.1:1'");
     let tls = format!("{TLS}; [[node]] tls_proxy = '127.0.0.1:2'");
     for key in keys_that(Change::Restart).chain(keys_that(Change::WithPorts)) {
         let (value, needs) = match key.name {
@@ -151,8 +151,7 @@ fn each_key_that_needs_a_restart_is_named() {
             "tls_worker_port" => {
                 ("3".into(), format!("{tls}; [[node]] tls_client = {unused}; [[node]] worker_port = 4"))
             }
-            "client" => (format!("'localhost:{}'", node.client.port()), String::new()),
-            "listen" => (format!("'localhost:{}'", cluster.proxy_address.port()), String::new()),
+            "client" | "listen" => (format!("'{free}'"), String::new()),
             "peer" | "proxy" | "sentinel" | "metrics" | "announce" | "tls_announce" => {
                 (unused.into(), String::new())
             }
@@ -162,9 +161,11 @@ fn each_key_that_needs_a_restart_is_named() {
         cluster.write_config(edited(&cluster.config_text(), &format!("{needs}; {key} = {value}")));
         // These two are in the map as well, so `apply` would move the node.
         let (command, code) = if ["client", "peer"].contains(&key.name) { ("plan", 2) } else { ("apply", 0) };
-        let said = run(&cluster, &format!("{command} FILE --at {}", node.client), code, &[]);
+        let said = run(&cluster, &format!("{command} FILE --at {}", cluster.proxy_address), code, &[]);
         assert!(said.split("a restart for").skip(1).any(|it| it.contains(&key.to_string())), "{key}: {said}");
     }
+    cluster.write_config(edited(&cluster.config_text(), &format!("[proxy] listen = '{free}'")));
+    run(&cluster, "apply FILE", 0, &["[proxy] listen and the other keys that need a restart"]);
 }
 
 #[test]
@@ -243,6 +244,8 @@ fn a_starting_node_closes_an_open_cluster_and_undoes_no_later_password() {
     for (password, rules) in [("sesame", "resetpass >later"), ("later", "nopass")] {
         cluster.start_node(0);
         assert_closed(node);
+        // A node that is starting ends its connections once it serves.
+        cluster.node(0).wait_until_it_says("ready node=");
         let mut client = cluster.node_client(0);
         assert_eq!(client.call(&format!("AUTH {password}")), "+OK\r\n");
         eventually("a change", START, || {

@@ -73,10 +73,15 @@ impl Reader {
             ("client", node.client, "the tools need it, or a 'tls_client'"),
             ("peer", node.peer, "nodes and proxies need it"),
         ] {
-            if section.get(key).is_some() && is_valid && address == NO_ADDRESS {
-                self.report_at(section, key, format!("'{key}' in [[node]] cannot be off: {why}"));
-            } else if address == NO_ADDRESS && section.get(key).or_else(|| section.get("host")).is_none() {
-                self.report_missing(section, key);
+            // Another mistake may be why the address is lacking.
+            match section.get(key).filter(|_| address == NO_ADDRESS) {
+                Some(_) if is_valid => {
+                    self.report_at(section, key, format!("'{key}' in [[node]] cannot be off: {why}"))
+                }
+                None if address == NO_ADDRESS && (is_valid || section.get("host").is_none()) => {
+                    self.report_missing(section, key)
+                }
+                _ => {}
             }
         }
         let is_plain = node.has_plain_client();
@@ -206,6 +211,7 @@ mod tests {
             ("host = ''", "write a name or an IP address"),
             ("host = 'h'; peer = false", "x:8: 'peer' in [[node]] cannot be off"),
             ("host = 'h'; client = 'off'", "or a 'tls_client'"),
+            ("host = 'h'; tls_client = false; TLS; only = true", "key 'client' is missing"),
             ("host = 'h'; proxy = 70000", "use a port from 1 to 65535"),
             ("host = 'h'; proxy = false; sentinel = true", "needs 'proxy'"),
             ("client = 7000; peer = 'h:1'", "add 'host'"),
