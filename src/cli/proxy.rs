@@ -81,7 +81,11 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let nodes = config.nodes.iter().map(|node| (node.id.clone(), node.advertised_peer())).collect();
     let options = ProxyOptions {
         deadline: Duration::from_millis(deadline_ms),
-        map_source: MapSource::File(ExpectedCluster { name: config.cluster.name.clone(), nodes }),
+        map_source: MapSource::File(ExpectedCluster {
+            name: config.cluster.name.clone(),
+            nodes,
+            has_password: config.cluster.password_file.is_some(),
+        }),
         started_with: Some(serde_json::to_string(&StartKeys::of(&config, &args.config, None))?),
         front: proxy.named_front(),
         page: Some(page),

@@ -18,6 +18,8 @@ use tokio::time::{Instant, sleep};
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 /// How long a starting proxy looks for a better cluster than one of [`Confidence::Low`].
 const SEARCH_TIME: Duration = Duration::from_secs(3);
+/// How long a starting proxy waits for the password that its file expects. Nodes that do not restart never set it.
+const PASSWORD_WAIT: Duration = Duration::from_secs(10);
 
 /// Where a proxy gets its first map.
 #[derive(Debug, Clone)]
@@ -55,6 +57,7 @@ pub(super) async fn wait(shared: &Shared, log: &mut FailureLog) {
         }
     };
     let search_end = Instant::now() + SEARCH_TIME;
+    let mut open_since = None;
     while shared.maps.borrow().is_none() {
         let Some(map) = ask_seeds(shared, expected, search_end, log).await else {
             sleep(ROUND_PAUSE).await;
@@ -70,6 +73,13 @@ pub(super) async fn wait(shared: &Shared, log: &mut FailureLog) {
         // Ask the other members too: the seeds may be out of date, and the first map's password admits clients.
         let hello = hello(Channel::Control, 0, 0, 0);
         let map = survey(&shared.directory, &map, &hello, shared.options.secret.as_ref()).await.map;
+        if map.is_open()
+            && expected.is_some_and(|expected| expected.has_password)
+            && open_since.get_or_insert_with(Instant::now).elapsed() < PASSWORD_WAIT
+        {
+            sleep(ROUND_PAUSE).await;
+            continue;
+        }
         // Only a later map can be refused.
         let _ = take_map(map, &shared.maps);
     }

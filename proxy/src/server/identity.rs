@@ -14,6 +14,8 @@ pub struct ExpectedCluster {
     pub name: String,
     /// Each node with its peer address.
     pub nodes: Vec<(NodeId, String)>,
+    /// Whether the file has a `password_file`, with which starting nodes close an open cluster.
+    pub has_password: bool,
 }
 
 /// What has answered at one address of the file.
@@ -118,7 +120,7 @@ mod tests {
             let answer = |(node, address)| SeedAnswer { address, node, map: map.clone() };
             answers.extend(nodes(answering).into_iter().map(answer));
         }
-        let expected = ExpectedCluster { name: "prod".to_owned(), nodes: nodes(file) };
+        let expected = ExpectedCluster { name: "prod".to_owned(), nodes: nodes(file), has_password: false };
         expected.choose(&answers).map(|(map, confidence)| (map.cluster_id, confidence))
     }
 

@@ -241,8 +241,10 @@ fn a_starting_node_closes_an_open_cluster_and_undoes_no_later_password() {
         .node_with(0, &cluster.config_path(), &cluster.node_folder(0))
         .fails_with("(password_file) cannot be read");
     write_secret(&cluster, "sesame\n");
+    cluster.start_proxy();
     for (password, rules) in [("sesame", "resetpass >later"), ("later", "nopass")] {
         cluster.start_node(0);
+        assert_closed(cluster.proxy_address);
         assert_closed(node);
         // A node that is starting ends its connections once it serves.
         cluster.node(0).wait_until_it_says("ready node=");
@@ -255,7 +257,8 @@ fn a_starting_node_closes_an_open_cluster_and_undoes_no_later_password() {
     }
     // The file has served, and the password was removed on purpose.
     fs::remove_file(cluster.folder.join("secret")).expect("the file is deleted");
-    cluster.start_all();
+    cluster.start_node(0);
+    cluster.wait_until_all_serve();
 }
 
 #[test]
