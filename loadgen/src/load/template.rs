@@ -195,7 +195,7 @@ impl Compiler<'_> {
             let before = &word[..word.len() - rest.len() + place.start];
             // All hash tags of an operation get the same number, so that its keys share a slot.
             let is_in_tag = is_key && before.contains(&b'{') && !before.contains(&b'}');
-            match &rest[place.clone()] {
+            match &rest[place.clone()].to_ascii_lowercase()[..] {
                 b"__key__" => parts.extend([prefix_if(!is_key), text(b"key:"), self.key(is_in_tag)]),
                 b"__prefix__" => parts.push(prefix_if(!is_key)),
                 b"__rand_int__" => parts.push(self.key(is_in_tag)),
@@ -209,11 +209,14 @@ impl Compiler<'_> {
                 b"__score__" => parts.extend([text(b"1"), Part::Score]),
                 b"__ttl__" => parts.push(self.ttl(1000)?),
                 b"__ttl_ms__" => parts.push(self.ttl(1)?),
-                other => return Err(TemplateError::Placeholder(other.escape_ascii().to_string())),
+                _ => return Err(TemplateError::Placeholder(rest[place].escape_ascii().to_string())),
             }
             rest = &rest[place.end..];
         }
         parts.push(text(rest));
+        if has_mistyped_number(word) {
+            return Err(TemplateError::Placeholder(word.escape_ascii().to_string()));
+        }
         Ok(parts)
     }
 
@@ -234,11 +237,18 @@ fn find_placeholder(word: &[u8]) -> Option<Range<usize>> {
     (0..word.len()).find_map(|start| {
         let name = word[start..]
             .strip_prefix(b"__")
-            .filter(|name| name.first().is_some_and(u8::is_ascii_lowercase))?;
+            .filter(|name| name.first().is_some_and(u8::is_ascii_alphabetic))?;
         let len = memchr::memmem::find(name, b"__")?;
         let is_name = name[..len].iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
         is_name.then_some(start..start + len + 4)
     })
+}
+
+/// Whether `word` has a damaged `__rand_int__`. Sent as it is, it would put the whole load on one key.
+fn has_mistyped_number(word: &[u8]) -> bool {
+    let text =
+        String::from_utf8_lossy(word).to_ascii_lowercase().replace("__rand_int__", " ").replace('-', "_");
+    ["__rand_int", "_rand_int_", "rand_int__"].iter().any(|typo| text.contains(typo))
 }
 
 fn push_argument(parts: &mut Vec<Part>, content: Vec<Part>) {

@@ -6,9 +6,11 @@
 //! - If a key misses twice in a batch, the second read does not count, and is sent again after the write.
 //! - A batch ends before a write to a key that the batch reads.
 
+mod columns;
 mod lines;
 #[cfg(test)]
 mod tests;
+mod totals;
 mod trace;
 
 pub(crate) use lines::Input;

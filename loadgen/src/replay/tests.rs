@@ -24,6 +24,16 @@ fn a_trace_is_read_however_it_was_saved() {
         "key,value size\na, 1\n\u{feff}key,value size\nb, 20\n",
         "\"a\", \"1\"\nb ,20\n",
         "sep=;\n\"a\";\"1\";;\n;;;\nb;20.0;;\n",
+        "size,key\n1,a\n20,b",
+        "Bytes\tFilename\n1\ta\n20\tb",
+        ",client id,obj_size,obj_id,note\n0,7,1,a\n1,7,20,b,x",
+        "time,client,key size,size,key,op,ttl\n0,7,1,1,a,get,\n0,7,1,20,b,set,60",
+        "key,size\na,1\nsize;key\n20;b",
+        "size;key\n1;a\nkey,size\nb,20",
+        "a 1\nb 20\nTotal 21",
+        "a,1\nSubtotal,1\nb,20\nSubtotal,20\n\"Grand Total\",21\nAverage,10.5\nCOUNT:,2\n",
+        "a,1\nb,20\nTotal,\"9,999,999,999\"",
+        "0,a,1,1,7,get,0\n0,b,1,20,7,get,0\nTotal,,2,21,,,",
         "0,a,1,1,7,get,0\n0,b,1,20,7,SET,60\n",
         "timestamp;anonymized key;key size;value size;client id;operation;TTL\n0;a;1;1;7;get;0\n0;b;1;20;;get;0",
     ] {
@@ -56,13 +66,23 @@ fn a_key_may_contain_separators_and_any_encoding() {
 }
 
 #[test]
+fn a_key_may_be_named_like_a_total() {
+    let requests = read("a 1\ntotal 5\nb 2\ntotal 5\nTotal 13").unwrap();
+    assert_eq!(requests, ["a=1", "total=5", "b=2", "total=5"]);
+    assert_eq!(read("a 1\ntotal:1 1").unwrap(), ["a=1", "total:1=1"]);
+    assert_eq!(read("sum 1\n".repeat(20) + "a 1").unwrap().len(), 21);
+}
+
+#[test]
 fn an_error_names_the_line_and_its_fault() {
     for (text, expected) in [
         ("a 1\r\n\r\n# c\r\nb", r#"line 4: "b": expected KEY BYTES,"#),
         ("a 1\nb,2", r#"line 2: "b,2": expected KEY BYTES,"#),
         ("a 1 2", "expected KEY BYTES or TIME,"),
         ("a many", r#"line 1: "a many": expected KEY BYTES or"#),
-        ("size,key\n1,2", "expected KEY BYTES or TIME,"),
+        ("size,what\n1,2", "expected KEY BYTES or TIME,"),
+        ("size,key\n1,500,a", "expected the 2 columns of the header"),
+        ("size,op,key\n1,put,a", r#""put" is not get,"#),
         ("a 1,500", r#"the size "1,500""#),
         ("a 1.000", r#"the size "1.000""#),
         ("a -1", r#"the size "-1""#),
@@ -72,7 +92,7 @@ fn an_error_names_the_line_and_its_fault() {
         ("0,a,1,1,7,set,soon", r#"the TTL "soon""#),
         ("0,a,1,1,7,get,0\n0,1", r#"line 2: "0,1": expected TIME,"#),
         ("1,0,a,1,1,7,get,0", "expected KEY BYTES or TIME,"),
-        ("time,client,key size,size,key,op,ttl", "line 1"),
+        ("key,request size,reply size", "line 1"),
         ("PK\x03\x04\x14\0", "line 1: this is not text"),
         ("a\0 \x001\0", "line 1: this is not text: unpack it, or save it as CSV in UTF-8"),
         (&"a".repeat(3 << 20), "line 1: it has over 2097152 bytes"),

@@ -4,15 +4,18 @@
 //! | --- | --- |
 //! | plain | key, bytes of the value |
 //! | Twitter's (Yang et al., OSDI 2020) | time, key, bytes of the key, bytes of the value, client, operation, TTL |
+//! | named | those of the header, in any order |
 //!
-//! The first request fixes the form and the separator, so that a damaged line cannot pass for one of another form.
+//! The header or the first request fixes the form and the separator, so that a damaged line cannot pass for one of another form.
 
 use std::collections::BTreeMap;
 use std::io;
 
 use csv_core::{Reader, ReaderBuilder};
 
+use super::columns::Columns;
 use super::lines::{Input, Lines};
+use super::totals::{self, Totals};
 
 /// The largest value that Redis accepts.
 const VALUE_BYTES_MAX: u32 = 512 * 1024 * 1024;
@@ -51,6 +54,7 @@ pub(crate) struct Trace {
     line_number: u64,
     layout: Option<Layout>,
     readers: CsvReaders,
+    totals: Totals,
 }
 
 /// A reader for each separator. Building one takes far longer than reading a line.
@@ -58,8 +62,15 @@ type CsvReaders = BTreeMap<u8, Reader>;
 
 #[derive(Debug, Clone, Copy)]
 struct Layout {
-    is_twitter: bool,
+    form: Form,
     separator: u8,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Form {
+    Plain,
+    Twitter,
+    Named(Columns),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -68,6 +79,8 @@ enum BadLine {
     UnknownForm,
     #[error("expected {0}, with the separator of the first request")]
     Columns(&'static str),
+    #[error("expected the {0} columns of the header, with its separator")]
+    NamedColumns(usize),
     #[error("the key is empty")]
     EmptyKey,
     #[error("the {name} {text:?} is not a whole number from 0 to {max}, in plain digits")]
@@ -78,7 +91,14 @@ enum BadLine {
 
 impl Trace {
     pub(crate) fn new(input: Input) -> io::Result<Self> {
-        Ok(Self { lines: Lines::new(input)?, line_number: 0, layout: None, readers: CsvReaders::new() })
+        let lines = Lines::new(input)?;
+        Ok(Self {
+            lines,
+            line_number: 0,
+            layout: None,
+            readers: CsvReaders::new(),
+            totals: Totals::default(),
+        })
     }
 
     /// Returns the next request, or `None` after the last one. An error names its line.
@@ -88,6 +108,9 @@ impl Trace {
 
     fn read_request(&mut self) -> io::Result<Option<Request>> {
         loop {
+            if let Some(request) = self.totals.pop() {
+                return Ok(Some(request));
+            }
             self.line_number += 1;
             let Some(line) = self.lines.read()? else { return Ok(None) };
             // Files that were joined have byte-order marks and headers in the middle.
@@ -100,14 +123,32 @@ impl Trace {
                 None => self.parse_first(line),
             };
             match parsed {
-                Ok(request) => return Ok(Some(request)),
+                Ok(request) => self.totals.push(request),
                 // A key may start with #, so such a line is a comment only if it is no request.
-                Err(_)
-                    if line.starts_with(b"#")
-                        || Layout::all().any(|layout| layout.is_header(line, &mut self.readers)) => {}
+                Err(_) if line.starts_with(b"#") || totals::is_label(line) || self.take_header(line) => {}
                 Err(error) => return Err(io::Error::other(format!("{:?}: {error}", shown(line)))),
             }
         }
+    }
+
+    /// Follows `line` if it names the columns. Returns whether it does, or is Excel's hint at the separator.
+    fn take_header(&mut self, line: &[u8]) -> bool {
+        if line.iter().any(u8::is_ascii_digit) {
+            return false;
+        }
+        for separator in SEPARATORS {
+            let names = split(line, separator, &mut self.readers);
+            match Columns::of(&names) {
+                Some(columns) if !columns.is_usual() => {
+                    self.layout = Some(Layout { form: Form::Named(columns), separator });
+                }
+                Some(_) => self.layout = self.layout.filter(|layout| !matches!(layout.form, Form::Named(_))),
+                None if names == [b"sep="] => {}
+                None => continue,
+            }
+            return true;
+        }
+        false
     }
 
     fn parse_first(&mut self, line: &[u8]) -> Result<Request, BadLine> {
@@ -121,7 +162,7 @@ impl Trace {
                 }
                 Err(BadLine::Columns(_)) => {}
                 // Any two words look like the plain form, so the line may as well be a title.
-                Err(_) if !layout.is_twitter && !line.iter().any(u8::is_ascii_digit) => {}
+                Err(_) if matches!(layout.form, Form::Plain) && !line.iter().any(u8::is_ascii_digit) => {}
                 Err(error) => problem = problem.or(Some(error)),
             }
         }
@@ -131,21 +172,21 @@ impl Trace {
 
 impl Layout {
     fn all() -> impl Iterator<Item = Self> {
-        [true, false]
+        [Form::Twitter, Form::Plain]
             .into_iter()
-            .flat_map(|is_twitter| SEPARATORS.map(|separator| Self { is_twitter, separator }))
+            .flat_map(|form| SEPARATORS.map(|separator| Self { form, separator }))
     }
 
     fn parse(self, line: &[u8], readers: &mut CsvReaders) -> Result<Request, BadLine> {
-        let request = match (self.is_twitter, &self.split(line, readers)[..]) {
-            (false, [key, size]) => Request {
+        let request = match (self.form, &split(line, self.separator, readers)[..]) {
+            (Form::Plain, [key, size]) => Request {
                 operation: Operation::GetOrSet,
                 key: key.clone(),
                 value_bytes: number("size", size, VALUE_BYTES_MAX)?,
                 ttl_s: 0,
             },
             // Twitter's form has no quotes, so a key with commas spans several fields.
-            (true, [_time, parts @ .., key_size, size, _client, name, ttl]) if !parts.is_empty() => {
+            (Form::Twitter, [_time, parts @ .., key_size, size, _client, name, ttl]) if !parts.is_empty() => {
                 let key = parts.join(&self.separator);
                 let has_stated_size = key.len() == number("key size", key_size, u32::MAX)? as usize;
                 // An added column of row numbers would make the time a part of each key.
@@ -156,50 +197,59 @@ impl Layout {
                 let operation = operation(name, value_bytes)?;
                 Request { operation, key, value_bytes, ttl_s: number("TTL", ttl, u32::MAX)? }
             }
-            (false, _) => return Err(BadLine::Columns(PLAIN_COLUMNS)),
-            (true, _) => return Err(BadLine::Columns(TWITTER_COLUMNS)),
+            (Form::Plain, _) => return Err(BadLine::Columns(PLAIN_COLUMNS)),
+            (Form::Twitter, _) => return Err(BadLine::Columns(TWITTER_COLUMNS)),
+            (Form::Named(columns), fields) => self.parse_named(columns, fields)?,
         };
         if request.key.is_empty() { Err(BadLine::EmptyKey) } else { Ok(request) }
+    }
+
+    fn parse_named(self, columns: Columns, fields: &[Vec<u8>]) -> Result<Request, BadLine> {
+        // Between spaces, an empty field would shift the ones behind it.
+        let count_min =
+            if self.separator == b' ' { columns.count } else { columns.key.max(columns.size) + 1 };
+        if !(count_min..=columns.count).contains(&fields.len()) {
+            return Err(BadLine::NamedColumns(columns.count));
+        }
+        let field = |at: usize| fields.get(at).map_or(&[][..], Vec::as_slice);
+        let value_bytes = number("size", field(columns.size), VALUE_BYTES_MAX)?;
+        let ttl = columns.ttl.map(field).filter(|ttl| !ttl.is_empty());
+        Ok(Request {
+            operation: columns
+                .operation
+                .map_or(Ok(Operation::GetOrSet), |at| operation(field(at), value_bytes))?,
+            key: field(columns.key).to_vec(),
+            value_bytes,
+            ttl_s: ttl.map_or(Ok(0), |ttl| number("TTL", ttl, u32::MAX))?,
+        })
     }
 
     /// Whether `key` may come from a line such as `home 1,500`, whose comma is no separator.
     fn may_have_split_a_number(self, key: &[u8]) -> bool {
         let before_digits = key.iter().rfind(|byte| !byte.is_ascii_digit());
-        !self.is_twitter && self.separator == b',' && before_digits.is_some_and(|byte| b" \t;".contains(byte))
+        matches!(self.form, Form::Plain)
+            && self.separator == b','
+            && before_digits.is_some_and(|byte| b" \t;".contains(byte))
     }
+}
 
-    /// Whether `line` names the columns in their right order, or is Excel's hint at the separator.
-    fn is_header(self, line: &[u8], readers: &mut CsvReaders) -> bool {
-        let has = |field: &[u8], word: &str| shown(field).to_lowercase().contains(word);
-        match (self.is_twitter, &self.split(line, readers)[..]) {
-            (true, [_, key, _, _, _, _, _]) if !has(key, "key") && !has(key, "obj") => false,
-            (false, [_, size]) | (true, [_, _, _, size, _, _, _]) => {
-                ["size", "bytes", "len"].iter().any(|word| has(size, word))
-                    && !has(size, "key")
-                    && !line.iter().any(u8::is_ascii_digit)
-            }
-            (_, fields) => fields == [b"sep="],
-        }
+/// Splits a line into trimmed fields, with the quoting of CSV. Empty fields at the end are dropped.
+fn split(line: &[u8], separator: u8, readers: &mut CsvReaders) -> Vec<Vec<u8>> {
+    let separator = if separator == b' ' && line.contains(&b'\t') { b'\t' } else { separator };
+    let reader =
+        readers.entry(separator).or_insert_with(|| ReaderBuilder::new().delimiter(separator).build());
+    reader.reset();
+    let mut fields = Vec::new();
+    let mut buffer = vec![0; line.len()];
+    let mut rest = line;
+    while !rest.is_empty() {
+        let (_, read, written) = reader.read_field(rest, &mut buffer);
+        let field = &buffer[..written];
+        fields.push(if rest.starts_with(b"\"") { field } else { field.trim_ascii_end() }.to_vec());
+        rest = rest[read..].trim_ascii_start();
     }
-
-    /// Splits a line into trimmed fields, with the quoting of CSV. Empty fields at the end are dropped.
-    fn split(self, line: &[u8], readers: &mut CsvReaders) -> Vec<Vec<u8>> {
-        let separator = if self.separator == b' ' && line.contains(&b'\t') { b'\t' } else { self.separator };
-        let reader =
-            readers.entry(separator).or_insert_with(|| ReaderBuilder::new().delimiter(separator).build());
-        reader.reset();
-        let mut fields = Vec::new();
-        let mut buffer = vec![0; line.len()];
-        let mut rest = line;
-        while !rest.is_empty() {
-            let (_, read, written) = reader.read_field(rest, &mut buffer);
-            let field = &buffer[..written];
-            fields.push(if rest.starts_with(b"\"") { field } else { field.trim_ascii_end() }.to_vec());
-            rest = rest[read..].trim_ascii_start();
-        }
-        while fields.pop_if(|field| field.is_empty()).is_some() {}
-        fields
-    }
+    while fields.pop_if(|field| field.is_empty()).is_some() {}
+    fields
 }
 
 fn operation(name: &[u8], value_bytes: u32) -> Result<Operation, BadLine> {

@@ -79,6 +79,7 @@ fn commands_have_their_words() {
         ("sadd", "SADD p:set:#0 00000; PEXPIRE p:set:#0 1500"),
         ("lrange", "LRANGE p:list:#0 0 99"),
         ("SETEX __key__ __ttl__ '<__value__>'", "SETEX p:key:#0 2 <$>"),
+        ("SETEX a:__RAND_INT__ __Ttl__ __DATA__", "SETEX p:a:#0 2 $"),
         ("MSETEX 2 a:__rand_int__ x __key__ y PX __ttl_ms__", "MSETEX 2 p:a:#0 x p:key:#1 y PX 1500"),
         ("EVAL __ttl__ 2 {__key__}a {__key__}b __key__", "EVAL 2 2 p:{key:#0}a p:{key:#0}b p:key:#1"),
         (
@@ -104,6 +105,9 @@ fn commands_that_cannot_be_measured_are_refused() {
         (" ; ", "empty"),
         ("GET 'a", "quote"),
         ("GET __kye__", "unknown placeholder __kye__"),
+        ("GET __KYE__", "unknown placeholder __KYE__"),
+        ("GET a:__rand_int", "unknown placeholder a:__rand_int"),
+        ("GET a:__RAND-INT__", "unknown placeholder a:__RAND-INT__"),
         ("EXPIRE __key__ __ttl__", "need --ttl"),
         ("MULTI; GET a", "as one command"),
         ("WATCH a; MULTI; EXEC; WATCH b", "as one command"),
