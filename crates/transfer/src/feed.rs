@@ -20,8 +20,8 @@ mod server;
 mod shared;
 mod stream;
 
-use std::net::TcpListener;
-use std::path::PathBuf;
+use std::net::{SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -88,7 +88,7 @@ pub struct Args {
     /// How long --cut-over waits for the replicas to catch up, while clients go on
     #[arg(long, value_name = "SECONDS", default_value_t = 30, requires = "cut_over")]
     timeout: u16,
-    /// PEM file with the certificate; with it, readers must use TLS
+    /// PEM file with the certificate; with it, readers must use TLS [default: that of [tls], if the cluster has only TLS]
     #[arg(long, value_name = "FILE", requires = "listen_key", help_heading = "TLS for readers")]
     listen_cert: Option<PathBuf>,
     /// PEM file with the key of --listen-cert
@@ -97,6 +97,9 @@ pub struct Args {
     /// PEM file with the authorities of which readers must show a certificate
     #[arg(long, value_name = "FILE", requires = "listen_cert", help_heading = "TLS for readers")]
     listen_cacert: Option<PathBuf>,
+    /// Do without TLS although the cluster has only TLS, as for a tunnel; --listen must be on loopback
+    #[arg(long, conflicts_with = "listen_cert", help_heading = "TLS for readers")]
+    listen_plain: bool,
     #[command(flatten)]
     replica: losses::ReplicaFlags,
     #[command(flatten)]
@@ -119,6 +122,10 @@ pub fn run(args: Args) -> anyhow::Result<()> {
         .map_err(|error| anyhow::anyhow!("cannot listen on {}: {}", args.listen, reason(&error)))?;
 
     let map: ClusterMap = args.target.map(|map: &ClusterMap| map.epoch)?;
+    let tls = match tls {
+        None if is_tls_only(&map) => args.tls_of_cluster(listener.local_addr()?)?,
+        tls => tls,
+    };
     let number = folder.claim(&map)?;
     let (backlog, recovered) = Backlog::open(Arc::new(folder.disk.clone()), args.backlog)?;
     let mut feed = Feed::new(Arc::new(map), dialect, recovered.clone(), QUEUED_BYTES_MAX);
@@ -158,6 +165,23 @@ impl Args {
         let auth_clients = if self.listen_cacert.is_some() { AuthClients::Yes } else { AuthClients::No };
         Ok(Some(Tls::load(TlsFiles { cert, key, ca: self.listen_cacert.clone(), auth_clients })?))
     }
+
+    /// Returns what protects the port at `address` as the cluster's own are protected, client certificates included.
+    fn tls_of_cluster(&self, address: SocketAddr) -> anyhow::Result<Option<Tls>> {
+        const NEEDS_TLS: &str = "the cluster has only TLS, so the feed needs a certificate: give --listen-cert and \
+                                 --listen-key, or --listen-plain with an address on loopback";
+        if self.listen_plain && address.ip().to_canonical().is_loopback() {
+            return Ok(None);
+        }
+        anyhow::ensure!(!self.listen_plain && self.target.at.is_none(), NEEDS_TLS);
+        let (config, file) = self.target.file()?;
+        config.load_tls(Path::new(&file)).context(NEEDS_TLS)?.context(NEEDS_TLS).map(Some)
+    }
+}
+
+/// Whether a node has no plain cluster port, as under `only = true`. A map then has the TLS address in its place.
+fn is_tls_only(map: &ClusterMap) -> bool {
+    map.nodes.iter().any(|node| node.tls_client.as_ref() == Some(&node.client))
 }
 
 fn backlog_size(text: &str) -> Result<u64, &'static str> {

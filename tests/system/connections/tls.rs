@@ -4,6 +4,8 @@ use crate::connections::departures::others;
 use crate::connections::worker_ports::FIRST_PORT;
 use crate::support::client::{Client, encode, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
+use crate::support::feed::Feed;
+use crate::support::process::Process;
 use crate::support::tool::{exits_with, outcome, subcommand};
 use crate::support::wait::{allowed, contains, equals, eventually};
 use ringfort_resp::reply::{Value, frame_len, parse};
@@ -559,6 +561,18 @@ fn a_cluster_needs_no_plain_port() {
         )?;
         contains(call(cluster.addresses[other].proxy, "ROLE")?, "slave")
     });
+    let mut feed = Feed::start(&cluster, "--for ringfort");
+    eventually("the feed's answer", START, || equals(call(feed.address, "PING")?, "+PONG\r\n"));
+    assert!(Client::connect(feed.address).call("PING").contains("this port speaks TLS"));
+    feed.restart(&cluster, "--for ringfort --listen-plain");
+    assert_eq!(Client::connect(feed.address).call("PING"), "+PONG\r\n");
+    let at = format!("--at rediss://{} --cacert server.crt --listen 127.0.0.1:0", first.client);
+    for flags in [&at, "--config cluster.toml --listen 0.0.0.0:0 --listen-plain"] {
+        let mut feed = subcommand(format!("feed --dir refused --for ringfort {flags}").split(' '));
+        Process::spawn(feed.current_dir(&folder), &folder.join("refused.log"))
+            .fails_with("needs a certificate");
+        fs::remove_file(folder.join("refused.log")).expect("removed");
+    }
     let shards = call(first.client, "CLUSTER SHARDS").unwrap();
     assert!(shards.contains("tls-port") && !shards.contains("\nport"), "{shards}");
     let mut import = cluster.tool(&format!(
