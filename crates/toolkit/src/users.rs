@@ -28,6 +28,8 @@ pub struct Plan {
     /// Whether the `default` of a backup is left out, because it would open the cluster.
     keeps_default: bool,
     leaves_open: bool,
+    /// The cluster's users that are not wanted and yet stay, except for `default`.
+    others: Vec<String>,
 }
 
 /// Where the wanted users come from.
@@ -165,8 +167,11 @@ impl Plan {
                     } else {
                         current.is_open()
                     };
+                    let stays =
+                        |name: &&String| !prunes && *name != DEFAULT_USER && !wanted.0.contains_key(*name);
+                    let others = current.0.keys().filter(stays).cloned().collect();
                     let edits = edits(current, wanted, prunes, &own);
-                    return Ok(Self { client, edits, keeps_default, leaves_open });
+                    return Ok(Self { client, edits, keeps_default, leaves_open, others });
                 }
                 Err(error) if error.is::<AccessDenied>() => return Err(error),
                 Err(error) => {
@@ -207,8 +212,12 @@ impl Plan {
     pub fn loss(&self) -> Option<String> {
         let names: Vec<&str> =
             self.edits.iter().filter(|edit| edit.wanted.is_none()).map(|edit| &*edit.name).collect();
-        let noun = if names.len() == 1 { "user" } else { "users" };
-        (!names.is_empty()).then(|| format!("{} {noun} ({})", names.len(), names.join(", ")))
+        list(&names)
+    }
+
+    /// Names the users that stay although they are not among the wanted ones, if there are any.
+    pub fn others(&self) -> Option<String> {
+        list(&Vec::from_iter(self.others.iter().map(String::as_str)))
     }
 
     /// Makes the changes, each user's at once. Returns a summary.
@@ -241,6 +250,12 @@ impl Plan {
         let [new, changed, deleted] = [(false, true), (true, true), (true, false)].map(count);
         format!("users: {new} {}, {changed} {}, {deleted} {}", words[0], words[1], words[2])
     }
+}
+
+/// Counts and names users, as in `2 users (app, ops)`.
+fn list(names: &[&str]) -> Option<String> {
+    let noun = if names.len() == 1 { "user" } else { "users" };
+    (!names.is_empty()).then(|| format!("{} {noun} ({})", names.len(), names.join(", ")))
 }
 
 /// Returns the reply to ACL LIST, once the process has all committed changes. One that is cut off lists the users as they

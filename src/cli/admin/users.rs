@@ -14,8 +14,8 @@ use ringfort_toolkit::users::{Plan, Source, Users, invisible};
 /// Give the cluster the users of a Redis ACL file.
 ///
 /// Each line is `user NAME RULES...`. The whole file is checked first, and the difference is printed before it is
-/// applied. Each user in the file gets exactly its rules. Other users stay, unless --prune is given; `default` is never
-/// deleted. A file is refused if no user could run ACL SETUSER afterwards.
+/// applied. Each user in the file gets exactly its rules. A file that lacks one of the cluster's users needs --prune or
+/// --keep; `default` is never deleted. A file is refused if no user could run ACL SETUSER afterwards.
 ///
 /// --reset-default ends a lock-out. It needs no login: the meta group is contacted at its peer ports, with the config
 /// file's peer secret. The new password is that in RINGFORT_PASSWORD, or else that of `password_file`.
@@ -25,6 +25,7 @@ Examples:
   ringfort users users.acl --dry-run    only print the difference
   ringfort users users.acl              create and change users
   ringfort users users.acl --prune      and delete those that it lacks
+  ringfort users users.acl --keep       and keep those that it lacks
   ringfort users --reset-default        let `default` do everything again")]
 pub(in crate::cli) struct Args {
     /// The ACL file, or - for stdin
@@ -33,11 +34,14 @@ pub(in crate::cli) struct Args {
     /// Delete the users that the file does not have
     #[arg(long)]
     prune: bool,
+    /// Keep the users that the file does not have
+    #[arg(long, conflicts_with = "prune")]
+    keep: bool,
     /// Print the difference, and change nothing
     #[arg(long)]
     dry_run: bool,
     /// Turn the user `default` on, with all rights and a new password
-    #[arg(long, conflicts_with_all = ["file", "prune", "dry_run", "at"])]
+    #[arg(long, conflicts_with_all = ["file", "prune", "keep", "dry_run", "at"])]
     reset_default: bool,
     #[command(flatten)]
     consent: Consent,
@@ -58,6 +62,13 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
     let plan = Plan::new(&args.target, wanted, Source::File { prunes: args.prune })?;
     for line in plan.difference() {
         out(&line);
+    }
+    // Whoever has deleted a line expects the user to be gone, but a program may also have created it.
+    if let Some(others) = plan.others().filter(|_| !args.keep) {
+        anyhow::bail!(
+            "{} lacks {others} of the cluster, so nothing was changed: give --prune to delete such users, or --keep",
+            file.display()
+        );
     }
     if let Some(loss) = plan.loss().filter(|_| !args.dry_run) {
         args.consent.reading(&file).confirm(&loss)?;

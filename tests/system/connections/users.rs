@@ -202,10 +202,15 @@ fn users_come_from_a_file_or_a_backup_and_no_password_is_stored() {
         (true, output) => output,
         (false, output) => panic!("{args}: {output}"),
     };
-    let shown = succeeds(root, "users users.acl --dry-run");
+    for line in ["users users.acl", "users users.acl --dry-run"] {
+        let (is_success, said) = tool(&cluster, root, line);
+        assert!(!is_success && said.contains("users.acl lacks 1 user (vault) of the cluster"), "{said}");
+    }
+    let shown = succeeds(root, "users users.acl --keep --dry-run");
     assert!(shown.contains("+ user ops on sanitize-payload (new password) ~* &* +@all\n"), "{shown}");
-    assert!(succeeds(root, "users users.acl").ends_with("users: 2 created, 0 changed, 0 deleted\n"));
+    assert!(succeeds(root, "users users.acl --keep").ends_with("users: 2 created, 0 changed, 0 deleted\n"));
     assert!(succeeds(ops, "users users.acl --prune").ends_with("users: 0 created, 0 changed, 1 deleted\n"));
+    assert!(succeeds(ops, "users users.acl").ends_with("users: 0 created, 0 changed, 0 deleted\n"));
     assert!(tool(&cluster, ("app", "sesame-3"), "status").1.contains("the user lacks a right"));
     assert!(
         tool(&cluster, ("ops", "wrong"), "status").1.contains("the user in RINGFORT_USER does not exist")
