@@ -1,6 +1,9 @@
 """Where cargo builds, and which binaries to run. The rules are in paths.sh and build.sh."""
 
+import functools
+import os
 import subprocess
+import tempfile
 from pathlib import Path
 
 
@@ -27,6 +30,14 @@ def version_folder(version: str = "") -> Path:
 def cache_folder() -> Path:
     """The folder of what outlasts `cargo clean`."""
     return _ask("cache_folder")
+
+
+@functools.cache
+def use_temporary_secrets() -> tempfile.TemporaryDirectory[str]:
+    """Keeps the peer secrets of all later processes out of the user's home, in a folder that ends with this script."""
+    folder = tempfile.TemporaryDirectory(prefix="ringfort-state-")
+    os.environ["XDG_STATE_HOME"] = folder.name
+    return folder
 
 
 def build_release() -> Path:

@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Self
 
-from lib.paths import bin_folder
+from lib.paths import bin_folder, use_temporary_secrets
 from lib.resp import Client
 
 NODES = ("n1", "n2", "n3")
@@ -62,6 +62,7 @@ class Cluster:
         # The end of one of these processes fails any wait, while tools may end.
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self.tools: list[Process] = []
+        use_temporary_secrets()
         self.write_config()
 
     def __enter__(self) -> Self:

@@ -136,6 +136,7 @@ write_secret() { # FILE
 start_all() { # WITH_SECRET
   local name
   dir=$(mktemp -d -t "ringfort-${0##*/}.XXXXXX")
+  export XDG_STATE_HOME=$dir/state # for the peer secret, if the file names none
   write_config "$dir" 3 "${PARTITIONS:-64}" "${DURABILITY:-buffered}" 2
   if [ "$1" != no ]; then
     write_secret "$dir/peer.secret"

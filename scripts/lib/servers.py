@@ -11,7 +11,7 @@ import tempfile
 import time
 from collections.abc import Callable
 
-from lib.paths import bin_folder
+from lib.paths import bin_folder, use_temporary_secrets
 from lib.resp import Client
 
 TOP = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
@@ -154,6 +154,7 @@ def workers(dir: str, binaries: str = BIN, count: int = 2, ports: int = 0, parti
         file.write(cluster_section(1, partitions, io))
         file.write(f'[[node]]\nid = "n1"\nclient = "127.0.0.1:{server.port}"\npeer = "127.0.0.1:{peer}"\n')
         file.write(f"worker_port = {first}\n" if ports else "")
+    use_temporary_secrets()
     process = server.start(
         os.path.join(binaries, "ringfort"), "node", "--config", f"{tag}.toml", "--id", "n1", "--data-dir", f"{tag}-data",
         "--workers", str(count), wait=server.port,
@@ -194,7 +195,7 @@ def ringfort(name, replicas, measure):
                 if measure == "node-proxy" and n == 0:
                     file.write(f'proxy = "127.0.0.1:{ports[-1]}"\n')
         binary, data = os.path.join(binaries, "ringfort"), os.path.join(dir, f"{tag}-data")
-        os.environ["XDG_STATE_HOME"] = dir  # for the peer secret
+        use_temporary_secrets()
         process = server.start(binary, "up", "--config", config, "--data-dir", data, wait=ports[0])
         children = children_of(process.pid)
         arguments = {pid: open(f"/proc/{pid}/cmdline", "rb").read() for pid in children}

@@ -58,7 +58,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         Some(listen) => config.load_tls(&args.config)?.map(|tls| TlsOptions { listen, tls: Arc::new(tls) }),
         None => None,
     };
-    let secret = config.load_peer_secret()?;
+    let secret = Some(config.load_or_make_peer_secret()?);
     config.secret_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     config.cluster.io.choose();
     config.exposure().declare();

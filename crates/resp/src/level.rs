@@ -176,6 +176,9 @@ pub const PADDED_LOG: u16 = 10;
 /// From this level on, `maxmemory` and the partitions can follow the nodes, and budgets and leaders follow the use.
 pub const AUTOMATIC_RING: u16 = 10;
 
+/// From this level on, every link needs the peer secret. A process at the end of a link without it counts as one level lower.
+pub const PEER_SECRETS: u16 = 11;
+
 /// Returns this build's draft number for `level`, or 0 if the level is final.
 #[inline]
 pub const fn draft_of(level: u16) -> u8 {
@@ -249,9 +252,10 @@ impl OtherDraft {
 /// Returns the error message for a process that supports levels up to `known` in a cluster at level `needed`. `who`
 /// names that process for the reader of the message.
 pub fn too_old(who: &str, known: u16, needed: u16) -> String {
+    let secret = if known == PEER_SECRETS - 1 { " with their peer secret" } else { "" };
     format!(
         "{who} knows feature levels up to {known}, and the cluster is at level {needed}: install the version of Ringfort that \
-         the other nodes have, and start it again"
+         the other nodes have, and start it again{secret}"
     )
 }
 

@@ -52,14 +52,23 @@ const ANSWERS: &[u8] = b"ringfort peer 2: answers";
 
 /// The refusal that a node with a secret sends to a peer without one.
 const LACKS: &str = "the node asks for the peer secret, and the process that connects has none: set peer_secret_file to \
-                     the same secret in the config file of every machine, or run as the user who has started `ringfort up`";
+                     the same secret in the config file of every machine, or run as the user who has started the node, with its \
+                     cluster's name";
 const HAS: &str = "the process that connects has a peer secret, and the node has none: set peer_secret_file to the same \
                    secret in the config file of every machine";
 const DIFFERS: &str = "the process that connects has another peer secret than the node: put the same secret into \
-                       peer_secret_file on every machine, and start the process again";
+                       peer_secret_file on every machine, or start both with the same user, home folder and cluster name";
 const UNPROVEN: &str = "the node did not prove that it knows the peer secret: it is not a node of this cluster, or its \
                         peer_secret_file holds another secret";
 const ORDER: &str = "the other side does not speak this version of the peer protocol";
+
+/// Whether the reason for a refusal, in the words of this or an earlier version, is that the two sides share no secret.
+pub fn is_about_secret(refusal: &str) -> bool {
+    [LACKS, HAS, DIFFERS]
+        .iter()
+        .filter_map(|text| text.split_once(':'))
+        .any(|(cause, _)| refusal.starts_with(cause))
+}
 
 /// The purpose of a link. Each kind uses its own connections, so that none delays another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]

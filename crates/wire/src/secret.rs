@@ -1,7 +1,10 @@
 //! The secret that a cluster's nodes and proxies share, and the proofs by which they show that they know it.
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
+use ringfort_resp::level::PEER_SECRETS;
 use sha2::Sha256;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 
 /// Shortest secret, bytes.
 const SECRET_BYTES_MIN: usize = 16;
@@ -21,6 +24,9 @@ pub struct PeerSecret {
     mac: Hmac<Sha256>,
     /// A second secret that peers may prove instead, while the cluster changes from one to the other.
     also: Option<Box<Self>>,
+    /// The highest feature level that the cluster is known to have, or 0. All clones share it. Unless the secret is
+    /// [optional](Self::optional), it starts at [`PEER_SECRETS`].
+    level: Arc<AtomicU16>,
 }
 
 impl core::fmt::Debug for PeerSecret {
@@ -45,13 +51,34 @@ impl PeerSecret {
             ));
         }
         let mac = Hmac::new_from_slice(bytes).map_err(|error| error.to_string())?;
-        Ok(Self { mac, also: None })
+        Ok(Self { mac, also: None, level: Arc::new(PEER_SECRETS.into()) })
     }
 
     /// Makes a node accept links from peers that prove `other` too. Its own links still prove this secret.
     #[must_use]
     pub fn accepting(self, other: Self) -> Self {
         Self { also: Some(Box::new(other)), ..self }
+    }
+
+    /// Marks a secret that no config names, and that the processes of a cluster below [`PEER_SECRETS`] may therefore lack.
+    #[must_use]
+    pub fn optional(self) -> Self {
+        Self { level: Arc::default(), ..self }
+    }
+
+    /// Records that the cluster has reached a feature level.
+    pub fn note_level(&self, level: u16) {
+        self.level.fetch_max(level, Relaxed);
+    }
+
+    /// Whether this process must not connect without the secret.
+    pub fn is_required(&self) -> bool {
+        self.level.load(Relaxed) >= PEER_SECRETS
+    }
+
+    /// Whether a node accepts links without the secret. One that knows no cluster does not, so a new cluster is never open.
+    pub fn is_waived(&self) -> bool {
+        (1..PEER_SECRETS).contains(&self.level.load(Relaxed))
     }
 
     /// The secrets that a peer may prove.

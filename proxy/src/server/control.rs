@@ -152,6 +152,9 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
     while quiet < QUIET_ANSWERS_MAX {
         clock::read_if_due(&mut stream, shared).await?;
         let known = shared.maps.borrow().clone();
+        if let Some((secret, map)) = secret.zip(known.as_ref()) {
+            secret.note_level(map.feature_level);
+        }
         let epoch = known.as_ref().map_or(0, |map| map.epoch);
         let asked = Instant::now();
         let mut out = Vec::new();

@@ -52,7 +52,10 @@ pub(super) async fn open(
     let has_disk = single.as_ref().is_none_or(|single| single.has_disk);
     // Each start of a single server takes another peer port.
     let place = if single.is_some() { data_dir.display().to_string() } else { node.advertised_peer() };
-    let secret = config.load_peer_secret()?.or_else(|| single.as_ref().map(|single| single.secret.clone()));
+    let secret = match &single {
+        Some(single) => single.secret.clone(),
+        None => config.load_or_make_peer_secret()?,
+    };
     config.secret_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     config.cluster.io.choose();
     config.exposure().declare();
@@ -78,7 +81,8 @@ pub(super) async fn open(
             if let Some(map) = stored.as_ref().filter(|map| !map.empties_lost_partitions()) {
                 put_back::check_folder(&mut folder, &id, map)?;
             }
-            may_be_stale = stale::check_folder(&folder, stored, &config, &node, secret.as_ref()).await?;
+            secret.note_level(stored.as_ref().map_or(0, |map| map.feature_level));
+            may_be_stale = stale::check_folder(&folder, stored, &config, &node, Some(&secret)).await?;
         }
         found = folder.contents;
     }
@@ -123,7 +127,7 @@ pub(super) async fn open(
         key_history: parking_lot::Mutex::default(),
         contact: LeaderContact::default(),
         tls: tls.clone(),
-        secret: secret.clone(),
+        secret: Some(secret.clone()),
         started_us: SystemClock.now().boot_us,
     });
     if let Some(address) = node.metrics {
@@ -145,7 +149,7 @@ pub(super) async fn open(
         folder,
         place,
         shared: Arc::clone(&shared),
-        secret,
+        secret: Some(secret.clone()),
         warned_us: Cell::new(0),
         links: Links::default(),
         proxies: ProxyRegistry::default(),
@@ -156,6 +160,7 @@ pub(super) async fn open(
         inboxes: RefCell::new(Vec::new()),
     });
     sentinel::start(&node, tls.as_ref(), &control).await?;
+    spawn_local(follow_level(Arc::clone(&shared), secret));
     // Serve the peer port before joining: nodes that form a cluster must answer each other's probes.
     spawn_local(Rc::clone(&control).serve(peer_listener));
     let process = Arc::clone(&control.metrics);
@@ -180,6 +185,15 @@ fn adopt(listener: std::net::TcpListener) -> std::io::Result<tokio::net::TcpList
     listener.set_nonblocking(true)?;
     ringfort_net::stream::widen_backlog(&listener)?;
     tokio::net::TcpListener::from_std(listener)
+}
+
+/// Keeps the secret informed of the cluster's feature level, which decides whether a link may do without it.
+async fn follow_level(shared: Arc<Shared>, secret: PeerSecret) {
+    loop {
+        let level = shared.level();
+        secret.note_level(level);
+        shared.outgrows(level).await;
+    }
 }
 
 /// Periodically allocates or frees the [`ballast`].

@@ -94,6 +94,7 @@ impl Cluster {
             .arg("--parent-pipe")
             .stdin(Stdio::piped())
             .current_dir(&self.folder)
+            .env("XDG_STATE_HOME", &self.folder)
             .spawn();
         self.processes.push(process.expect("the binary runs"));
     }

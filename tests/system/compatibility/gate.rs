@@ -14,8 +14,8 @@ use std::path::Path;
 
 const OLD_LEVEL: u16 = OLDEST_SERVED - 1;
 
-/// Three stopped nodes that have only just formed a cluster at [`OLD_LEVEL`].
-fn old_cluster() -> Cluster {
+/// Three stopped nodes that have only just formed a cluster at `level`.
+pub(super) fn old_cluster(level: u16) -> Cluster {
     let mut cluster = Cluster::start(Options::default());
     cluster.stop_all();
     for folder in (0..3).map(|n| cluster.node_folder(n)) {
@@ -27,7 +27,7 @@ fn old_cluster() -> Cluster {
                 fs::remove_file(path).unwrap();
             }
         }
-        set_key(&folder.join("cluster.json"), "feature_level", OLD_LEVEL.into());
+        set_key(&folder.join("cluster.json"), "feature_level", level.into());
         set_key(&folder.join("node.json"), "has_run", false.into());
     }
     cluster
@@ -42,7 +42,7 @@ fn set_key(file: &Path, key: &str, value: Json) {
 
 #[test]
 fn an_old_cluster_serves_nothing_and_says_why_until_a_majority_has_raised_it() {
-    let mut cluster = old_cluster();
+    let mut cluster = old_cluster(OLD_LEVEL);
     cluster.start_node(0);
     cluster.start_proxy();
     let too_low =
@@ -70,7 +70,7 @@ fn an_old_cluster_serves_nothing_and_says_why_until_a_majority_has_raised_it() {
 
 #[test]
 fn the_only_survivor_of_an_old_cluster_recovers_at_the_served_level() {
-    let mut cluster = old_cluster();
+    let mut cluster = old_cluster(OLD_LEVEL);
     cluster.start_node(0);
     cluster.node(0).wait_until_it_says("this node serves nothing yet");
     exits_with(&mut cluster.tool("recover --accept-loss"), 0, "the cluster serves again").unwrap();

@@ -1,8 +1,12 @@
 //! Feature levels, as processes and operators see them.
 
+use super::gate::old_cluster;
 use crate::support::client::{open_link, proxy_hello};
-use crate::support::cluster::Cluster;
-use crate::support::tool::ringfort;
+use crate::support::cluster::{Cluster, START};
+use crate::support::process::Process;
+use crate::support::tool::{STATE_HOME, exits_with, ringfort, write_user_secret};
+use crate::support::wait::{contains, eventually};
+use ringfort_net::link::connect_within;
 use ringfort_net::peer;
 use ringfort_resp::level::{self, NEWEST};
 use ringfort_wire::hello::{Channel, Hello};
@@ -60,4 +64,43 @@ fn a_peer_and_a_folder_of_another_draft_are_refused_by_name() {
     fs::write(&file, map.trim_end()).expect("the map is written");
     assert_names_both(&cluster.node_with(0, &cluster.config_path(), &cluster.node_folder(0)).refusal()[0]);
     assert_names_both(&cluster.start_up(&cluster.data).refusal()[0]);
+}
+
+#[test]
+fn an_old_cluster_does_without_the_secret_until_all_share_it_and_the_level_is_raised() {
+    let mut cluster = old_cluster(level::PEER_SECRETS - 1);
+    cluster.use_real_timers();
+    let other_user = cluster.folder.join("other-user");
+    write_user_secret(&other_user, "the secret of another user");
+    let mut third = cluster.tool("node --parent-pipe --workers 1 --id n3");
+    third.arg("--data-dir").arg(cluster.node_folder(2)).env(STATE_HOME, &other_user);
+    let mut third = Process::spawn(&mut third, &cluster.folder.join("third.log"));
+    (0..2).for_each(|n| cluster.start_node(n));
+    cluster.start_proxy();
+    cluster.wait_until_all_serve();
+    assert_eq!(cluster.client().call("SET k v"), "+OK\r\n");
+    cluster.wait_until_equal();
+    eventually("a refusal of the raise", START, || {
+        exits_with(&mut cluster.tool("upgrade --finish"), 1, "has another peer secret")
+    });
+    eventually("the meta group's refusal", START, || {
+        let raise = format!("RINGFORT UPGRADE {}", level::PEER_SECRETS);
+        let reply = cluster.node_client(0).call(&raise);
+        assert!(reply.starts_with('-'), "{reply}");
+        contains(reply, "with their peer secret")
+    });
+
+    third.stop();
+    cluster.start_node(2);
+    let runtime = ringfort_net::system::runtime().expect("a runtime");
+    let (address, hello) = (cluster.addresses[0].peer.to_string(), proxy_hello(Channel::Control));
+    let without_secret = || runtime.block_on(connect_within(START, &address, &hello, None, |_| Ok(())));
+    let (mut link, _) = without_secret().expect("older versions have no secret");
+    eventually("the raise", START, || exits_with(&mut cluster.tool("upgrade --finish"), 0, "feature level"));
+    let end = runtime.block_on(async { tokio::time::timeout(START, link.read_frame(&mut Vec::new())).await });
+    assert!(matches!(end, Ok(Err(_))), "a link without the secret has outlasted the raise");
+    eventually("a refusal of the link", START, || {
+        contains(without_secret().expect_err("it has no secret").to_string(), "asks for the peer secret")
+    });
+    assert_eq!(cluster.client().call("GET k"), "$1\r\nv\r\n");
 }

@@ -1,6 +1,6 @@
 //! Malformed input on every port is refused as Redis refuses it, and does not affect other connections.
 
-use crate::support::client::{Client, encode, encode_line, proxy_hello};
+use crate::support::client::{Client, encode, encode_line, open_link, proxy_hello};
 use crate::support::cluster::{Cluster, Options};
 use ringfort_wire::hello::{Channel, Hello};
 use ringfort_wire::{FrameKind, Request, RequestKind, frame};
@@ -221,13 +221,24 @@ fn garbage_does_no_harm() {
         serde_json::from_str(map.split_once("\r\n").expect("a bulk").1).expect("JSON");
     let cluster_id = map["cluster_id"].as_str().and_then(|id| u128::from_str_radix(id, 16).ok()).unwrap_or(0);
     assert_ne!(cluster_id, 0, "{map}");
-    let mut open = Vec::new();
+    let (mut open, mut links) = (Vec::new(), Vec::new());
+    let runtime = ringfort_net::system::runtime().expect("a runtime");
     for bytes in garbage(cluster_id).into_iter().chain(damaged_raft_frames(&cluster, cluster_id)) {
         let mut peer = Client::connect(cluster.addresses[0].peer);
         let _ = peer.send(&bytes);
         open.push(peer);
+        // What follows a hello is read only on a link that has proved the secret.
+        if let Ok(Some(first)) = frame::next(&bytes, Channel::Control)
+            && let Ok(hello) = Hello::decode(first.body)
+            && let Ok((mut link, _)) =
+                runtime.block_on(open_link(&cluster.addresses[0].peer.to_string(), hello))
+        {
+            let _ = runtime.block_on(link.write_all(&bytes[first.consumed..]));
+            links.push(link);
+        }
     }
-    drop(open);
+    assert!(links.len() > 100, "only {} inputs have passed the handshake", links.len());
+    drop((open, links));
     // The cluster must still serve, and no node may have crashed.
     cluster.wait_until_serving();
     assert_eq!(cluster.client().call("SET k v"), "+OK\r\n");

@@ -78,7 +78,7 @@ fn only_the_user_of_up_has_its_peer_secret() {
         command.current_dir(&elsewhere.0).env("RINGFORT_PASSWORD", "mine").env(STATE_HOME, state);
         command
     };
-    exits_with(&mut reset(&elsewhere), 1, "the user who has started `ringfort up`").unwrap();
+    exits_with(&mut reset(&elsewhere), 1, "as the user who has started the node").unwrap();
     exits_with(cluster.tool("status").env(STATE_HOME, &elsewhere.0), 0, "").unwrap();
     assert_eq!(cluster.client().call("GET k"), "$1\r\nv\r\n");
     up.stop();
@@ -87,6 +87,22 @@ fn only_the_user_of_up_has_its_peer_secret() {
     cluster.start_node_from(0, &copy);
     cluster.start_all();
     exits_with(&mut reset(&elsewhere), 1, "the node asks for the peer secret").unwrap();
+    exits_with(&mut reset(state_home()), 0, "its only password").unwrap();
+}
+
+#[test]
+fn processes_that_are_started_by_hand_share_a_secret_that_only_their_user_has() {
+    // No secret exists yet for this name, so all processes race to make it.
+    let cluster = Cluster::start(Options { name: "started-by-hand", ..Options::default() });
+    let elsewhere = TempFolder::new();
+    let reset = |state: &Path| {
+        let mut command = cluster.tool("users --reset-default");
+        command.env("RINGFORT_PASSWORD", "mine").env(STATE_HOME, state);
+        command
+    };
+    exits_with(&mut reset(&elsewhere), 1, "the node asks for the peer secret").unwrap();
+    assert_eq!(entries(&elsewhere), [] as [PathBuf; 0], "a tool makes no secret");
+    assert_eq!(cluster.client().call("SET k v"), OK);
     exits_with(&mut reset(state_home()), 0, "its only password").unwrap();
 }
 

@@ -51,7 +51,7 @@ fn a_cluster_with_a_secret_lets_in_only_who_proves_it() {
     let wrong = config(&cluster, "wrong.toml", Some("wrong.secret"));
     let without = config(&cluster, "without.toml", None);
 
-    // A node with a different secret, or with none, keeps the cluster from forming, and the logs say why.
+    // A node with a different secret, or with only its user's, keeps the cluster from forming, and the logs say why.
     cluster.start_node(0);
     cluster.start_node(1);
     let mut third = cluster.node_with(2, &wrong, &cluster.node_folder(2));
@@ -59,19 +59,15 @@ fn a_cluster_with_a_secret_lets_in_only_who_proves_it() {
     cluster.node(0).wait_until_it_says("another peer secret");
     third.kill();
     let mut third = cluster.node_with(2, &without, &cluster.node_folder(2));
-    third.wait_until_it_says("the node asks for the peer secret, and the process that connects has none");
-    cluster.node(0).wait_until_it_says("the process that connects has a peer secret, and the node has none");
+    third.wait_until_it_says("the process that connects has another peer secret than the node");
     third.kill();
     assert!(!cluster.node_folder(0).join("cluster.json").exists(), "a cluster has formed");
 
-    // A proxy with a different secret, or with none, is refused in the same way.
-    for (file, name, why) in [
-        (&wrong, "wrong.log", "has another peer secret than the node"),
-        (&without, "without.log", "the process that connects has none"),
-    ] {
+    // Such a proxy is refused in the same way.
+    for (file, name) in [(&wrong, "wrong.log"), (&without, "without.log")] {
         let (config, log) = (file.to_str().expect("text"), cluster.folder.0.join(name));
         let proxy = Process::start(&["proxy", "--parent-pipe", "--workers", "1", "--config", config], &log);
-        proxy.wait_until_it_says(why);
+        proxy.wait_until_it_says("has another peer secret than the node");
     }
 
     // With the same secret everywhere, the cluster forms and all links work: requests, Raft, settings and embedded

@@ -6,6 +6,7 @@ use ringfort_net::link::{Link, connect_within};
 use ringfort_resolver::LOOKUP_WAIT_MAX;
 use ringfort_resp::level;
 pub(crate) use ringfort_testing::client::{Client, encode, encode_line, moved_to};
+use ringfort_wire::PeerSecret;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
 use std::net::SocketAddr;
 
@@ -33,12 +34,13 @@ pub(crate) fn wait_for_part(client: &mut Client, line: &str, part: &str) {
     eventually(&format!("{part} in {line}"), START, || contains(client.call(line), part));
 }
 
-/// Opens a link to the peer port of a node without a peer secret.
+/// Opens a link to the peer port of a node whose config names no peer secret.
 pub(crate) async fn open_link(address: &str, hello: Hello) -> std::io::Result<(Link, HelloAck)> {
-    connect_within(LOOKUP_WAIT_MAX, address, &hello, None, |_| Ok(())).await
+    let secret = PeerSecret::new(super::tool::PEER_SECRET.as_bytes()).expect("it is long enough");
+    connect_within(LOOKUP_WAIT_MAX, address, &hello, Some(&secret), |_| Ok(())).await
 }
 
-/// Returns the handshake of a proxy that does not know the cluster yet, for worker 0 of a node without a peer secret.
+/// Returns the handshake of a proxy that does not know the cluster yet, for worker 0 of a node.
 pub(crate) fn proxy_hello(channel: Channel) -> Hello {
     Hello {
         feature_level: level::NEWEST,

@@ -2,6 +2,9 @@
 
 use super::process::Process;
 use std::ffi::OsStr;
+use std::fs::{DirBuilder, File};
+use std::io::Write as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::LazyLock;
@@ -17,12 +20,29 @@ pub(crate) fn subcommand(args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> C
     command
 }
 
-/// The folder in which `up` keeps its peer secrets during this run of the tests, in place of the user's home.
+/// The clusters that share [`PEER_SECRET`] unless their config names another, so that only their identity keeps them apart.
+const CLUSTER_NAMES: [&str; 3] = ["test", "other", "staging"];
+pub(crate) const PEER_SECRET: &str = "the secret of the tests";
+
+/// The folder in which processes keep their peer secrets during this run of the tests, in place of the user's home.
 pub(crate) fn state_home() -> &'static Path {
     static FOLDER: LazyLock<PathBuf> = LazyLock::new(|| {
-        Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("state/{:016x}", ringfort_net::system::random()))
+        let name = format!("state/{:016x}", ringfort_net::system::random());
+        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+        write_user_secret(&folder, PEER_SECRET);
+        folder
     });
     &FOLDER
+}
+
+/// Gives the processes that have `state` as their [`STATE_HOME`] a secret for the [`CLUSTER_NAMES`].
+pub(crate) fn write_user_secret(state: &Path, secret: &str) {
+    let folder = state.join("ringfort");
+    DirBuilder::new().recursive(true).mode(0o700).create(&folder).expect("a folder");
+    for path in CLUSTER_NAMES.map(|name| folder.join(format!("{name}.secret"))) {
+        let file = File::options().write(true).create_new(true).mode(0o600).open(path);
+        file.and_then(|mut file| file.write_all(secret.as_bytes())).expect("the secret is written");
+    }
 }
 
 /// Runs `ringfort`, for a test that tells standard output from standard error.

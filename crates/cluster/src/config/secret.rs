@@ -17,17 +17,33 @@ impl Config {
         self.cluster.peer_secret_file.clone().or_else(|| self.user_secret().find())
     }
 
-    /// The secret that `up` makes if the config names none.
+    /// The secret that this user's processes share if the config names none.
     pub fn user_secret(&self) -> UserSecret {
         UserSecret::new(&self.cluster.name, self.nodes.iter().map(NodeConfig::advertised_peer))
     }
 
-    /// Reads the peer secret, and the second one if there is a file for it. Returns `None` if the cluster has none.
+    /// Reads the peer secret, and the second one if there is a file for it. Returns `None` if the config names
+    /// none, and no node or proxy of this user has made one.
     ///
     /// # Errors
     /// A file is unreadable or accessible to all users, or a secret is too short or too long.
     pub fn load_peer_secret(&self) -> anyhow::Result<Option<PeerSecret>> {
-        self.peer_secret_path().as_deref().map(read).transpose()
+        match &self.cluster.peer_secret_file {
+            Some(path) => read(path).map(Some),
+            None => self.user_secret().load(),
+        }
+    }
+
+    /// Like [`Self::load_peer_secret`], but makes the user's secret if there is none.
+    ///
+    /// # Errors
+    /// Also if the user has no private folder.
+    pub fn load_or_make_peer_secret(&self) -> anyhow::Result<PeerSecret> {
+        match self.load_peer_secret()? {
+            Some(secret) => Ok(secret),
+            // Without addresses, because only `up` may record them.
+            None => Ok(read(&UserSecret::new(&self.cluster.name, []).make()?)?.optional()),
+        }
     }
 }
 

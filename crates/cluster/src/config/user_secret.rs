@@ -1,28 +1,32 @@
-//! The peer secret that `ringfort up` makes if the config names none, so that other users of the machine cannot reach the
-//! peer ports.
+//! The peer secret that a user's processes share if the config names none, so that other users of the machine cannot reach
+//! the peer ports.
 //!
-//! Tools and nodes that the user of `up` starts have only the config, or a copy of it. So the secret is kept in a folder
-//! of that user:
+//! Nodes, proxies and tools have only the config in common, or a copy of it. So the secret is kept in a folder of the user:
 //!
 //! | file | content |
 //! | --- | --- |
 //! | `CLUSTER.secret` | the secret |
 //! | `CLUSTER@ADDRESS` | nothing; it shows that `up` has run a node of this cluster at this peer address |
 //!
-//! A config gets the secret if one of its nodes has such a file. The name alone is not enough: a cluster of the same name
-//! that was started by hand has no secret, and a node of it that restarted with one would be shut out.
+//! A cluster with a file of the second kind has always had the secret. For any other it is
+//! [optional](ringfort_wire::PeerSecret::optional). Only `up` writes those files, because 0.6.0 takes the secret if it finds
+//! one: a node that went back to that version would be shut out by those that have never left it.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use ringfort_wire::PeerSecret;
 use rustix::process::geteuid;
 
 use super::reason;
+use super::secret::read;
 
 /// The permission bits that let the group or other users write.
 const OTHERS_WRITE: u32 = 0o022;
+/// The folder that the packaged units share. They have no writable home, and each has a `/tmp` of its own.
+const UNITS_FOLDER: &str = "/var/lib/ringfort-secrets";
 
 /// Where the peer secret of one cluster may be.
 pub struct UserSecret {
@@ -39,17 +43,29 @@ impl UserSecret {
     }
 
     /// Returns the file of the secret, if this user's `up` has run the cluster.
-    pub fn find(&self) -> Option<PathBuf> {
-        self.find_folder().map(|folder| self.secret_path(folder))
+    pub(super) fn find(&self) -> Option<PathBuf> {
+        self.folder_of_up().map(|folder| self.secret_path(folder))
     }
 
-    /// Makes the secret unless it exists, and records the peer addresses. Returns its file.
+    /// Reads the secret, if a process of this user has made one.
+    ///
+    /// # Errors
+    /// Its file is unreadable or invalid.
+    pub fn load(&self) -> anyhow::Result<Option<PeerSecret>> {
+        if let Some(path) = self.find() {
+            return read(&path).map(Some);
+        }
+        let path = self.folders_with_secret().next().map(|folder| self.secret_path(folder));
+        path.map(|path| read(&path).map(PeerSecret::optional)).transpose()
+    }
+
+    /// Makes the secret unless it exists, and records that `up` runs nodes at the peer addresses. Returns its file.
     ///
     /// # Errors
     /// None of the folders can be used. The message says why for each.
     pub fn make(&self) -> anyhow::Result<PathBuf> {
         let mut failures = Vec::new();
-        for folder in self.find_folder().into_iter().chain(&self.folders) {
+        for folder in self.folder_of_up().into_iter().chain(self.folders_with_secret()).chain(&self.folders) {
             match self.make_in(folder) {
                 Ok(path) => return Ok(path),
                 Err(error) => failures.push(format!("{}: {}", folder.display(), reason(&error))),
@@ -61,15 +77,14 @@ impl UserSecret {
         )
     }
 
-    fn find_folder(&self) -> Option<&PathBuf> {
+    fn folder_of_up(&self) -> Option<&PathBuf> {
+        self.folders_with_secret().find(|folder| self.peer_paths(folder).any(|path| path.exists()))
+    }
+
+    fn folders_with_secret(&self) -> impl Iterator<Item = &PathBuf> {
         // A name that a server has sent must not lead out of the folder.
-        if self.cluster.contains('/') {
-            return None;
-        }
-        self.folders.iter().find(|folder| {
-            check_private(folder).is_ok()
-                && self.secret_path(folder).exists()
-                && self.peer_paths(folder).any(|path| path.exists())
+        self.folders.iter().filter(|folder| {
+            !self.cluster.contains('/') && check_private(folder).is_ok() && self.secret_path(folder).exists()
         })
     }
 
@@ -102,8 +117,10 @@ fn folders() -> Vec<PathBuf> {
     let states =
         [std::env::var_os("XDG_STATE_HOME").map(PathBuf::from), home.map(|home| home.join(".local/state"))];
     let states = states.into_iter().flatten().filter(|state| state.is_absolute());
+    let of_units = Some(PathBuf::from(UNITS_FOLDER)).filter(|folder| check_private(folder).is_ok());
     // Not TMPDIR, which differs between the sessions of one user.
-    states.map(|state| state.join("ringfort")).chain([format!("/tmp/ringfort-{user}").into()]).collect()
+    let temporary = format!("/tmp/ringfort-{user}").into();
+    states.map(|state| state.join("ringfort")).chain(of_units).chain([temporary]).collect()
 }
 
 /// Refuses a folder in which another user could have put a secret, and a symbolic link, which could be redirected.
@@ -155,6 +172,18 @@ mod tests {
         write_random(&path).unwrap();
         assert_eq!(fs::read(&path).unwrap(), first, "the loser of a race replaces nothing");
         assert_ne!(fs::read(secret(&folders, "b", &["h:1"]).make().unwrap()).unwrap(), first);
+    }
+
+    #[test]
+    fn a_secret_is_found_in_any_folder_and_optional_until_up_has_run_the_cluster() {
+        let home = TempFolder::new();
+        let folders = ["first", "second"].map(|name| home.join(name));
+        let is_required = || secret(&folders, "a", &["h:1"]).load().unwrap().map(|it| it.is_required());
+        assert_eq!(is_required(), None);
+        let path = secret(&folders[1..], "a", &[]).make().unwrap();
+        assert_eq!(is_required(), Some(false));
+        assert_eq!(secret(&folders, "a", &["h:1"]).make().unwrap(), path);
+        assert_eq!(is_required(), Some(true));
     }
 
     #[test]

@@ -1,4 +1,8 @@
 //! Opens a link from either end: TLS if there is a peer secret, and then the handshake of [`ringfort_wire::hello`].
+//!
+//! Below [`PEER_SECRETS`], a link does without an [optional](PeerSecret::optional) secret that its ends do not share. Each
+//! end then takes the other for a process of [`PLAIN_LEVEL`]. So the checks that keep old versions out also refuse to raise
+//! the level while the cluster depends on such a link, and end it afterwards.
 
 use super::{Link, tls};
 use crate::peer::{nonce, prepare, read_frame};
@@ -7,10 +11,14 @@ use crate::{faults, gate};
 use core::net::SocketAddr;
 use core::time::Duration;
 use ringfort_resolver::resolver;
+use ringfort_resp::level::PEER_SECRETS;
 use ringfort_wire::PeerSecret;
 use ringfort_wire::hello::{self, HANDSHAKE_BYTES_MAX, Hello, HelloAck, Initiator, Responder};
 use std::io::{self, ErrorKind};
 use tokio::net::TcpStream;
+
+/// The highest feature level of a link without the secret.
+const PLAIN_LEVEL: u16 = PEER_SECRETS - 1;
 
 const NO_TLS: &str =
     "the node closed the link instead of answering TLS: it is stopping, or runs a version before 0.3.0";
@@ -33,17 +41,39 @@ pub async fn connect_within(
 ) -> io::Result<(Link, HelloAck)> {
     let check = &check;
     let attempt = |address| async move {
-        let mut link = match secret {
-            Some(_) => open_with_tls(address).await?,
-            None => Link::new(dial(address).await?, None),
+        let (link, ack) = match (open(address, hello, secret).await, secret) {
+            (Err(refused), Some(secret)) if is_about_secret(&refused) && !secret.is_required() => {
+                let first_reason = |error| if is_about_secret(&error) { refused } else { error };
+                let (link, ack) = open(address, hello, None).await.map_err(first_reason)?;
+                // A node that joins this cluster has no map yet, but must answer its members.
+                secret.note_level(PLAIN_LEVEL);
+                (link, HelloAck { feature_level: ack.feature_level.min(PLAIN_LEVEL), ..ack })
+            }
+            (opened, _) => opened?,
         };
-        let ack = initiate(&mut link, hello.clone(), secret).await?;
         gate::check_version(&format!("node {}", ack.node), ack.feature_level)
             .map_err(|error| refusal(error.to_string()))?;
         check(&ack)?;
         Ok((link, ack))
     };
     resolver().connect(address, time, time, attempt).await
+}
+
+async fn open(
+    address: SocketAddr,
+    hello: &Hello,
+    secret: Option<&PeerSecret>,
+) -> io::Result<(Link, HelloAck)> {
+    let mut link = match secret {
+        Some(_) => open_with_tls(address).await?,
+        None => Link::new(dial(address).await?, None),
+    };
+    let ack = initiate(&mut link, hello.clone(), secret).await?;
+    Ok((link, ack))
+}
+
+fn is_about_secret(error: &io::Error) -> bool {
+    hello::is_about_secret(&error.to_string())
 }
 
 /// Opens a connection, and waits for the node's first answer to TLS.
@@ -95,9 +125,11 @@ pub async fn accept(tcp: TcpStream, secret: Option<&PeerSecret>) -> io::Result<(
     tcp.peek(&mut first).await?;
     let mut link = Link::new(tcp, (first == [HANDSHAKE_RECORD]).then(tls::server).transpose()?);
     let binding = tls::channel_binding(&mut link).await?;
+    let is_waived = !link.is_tls() && secret.is_some_and(PeerSecret::is_waived);
+    let secret = secret.filter(|_| !is_waived);
     let mut responder = Responder::new(secret, nonce()?).bound_to(binding);
     let (mut body, mut out) = (Vec::new(), Vec::new());
-    let hello = loop {
+    let mut hello = loop {
         let kind = read_frame(HANDSHAKE_BYTES_MAX, &mut link, &mut body).await?;
         let outcome = responder.take(kind, &body, &mut out);
         // Write before looking at the outcome: after an error, `out` holds the refusal.
@@ -107,6 +139,9 @@ pub async fn accept(tcp: TcpStream, secret: Option<&PeerSecret>) -> io::Result<(
             break hello;
         }
     };
+    if is_waived {
+        hello.feature_level = hello.feature_level.min(PLAIN_LEVEL);
+    }
     let lacks_tls = secret.is_some() && !link.is_tls();
     Ok((Incoming { link, responder, lacks_tls }, hello))
 }

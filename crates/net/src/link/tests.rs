@@ -109,6 +109,51 @@ fn frames_of_any_size_pass_both_ways_across_threads_and_key_updates() {
 }
 
 #[test]
+fn only_an_optional_secret_gives_way_and_only_below_its_level() {
+    let at = |level| {
+        let secret = secret().optional();
+        secret.note_level(level);
+        Some(secret)
+    };
+    let other = || PeerSecret::new(b"another secret of 16 bytes").ok().map(PeerSecret::optional);
+    let (plain, newest) = (level::PEER_SECRETS - 1, level::NEWEST);
+    // The secrets of the caller and the node, and the lower of the levels for which they take each other.
+    for (own, theirs, expected) in [
+        (at(0), at(0), Some(newest)),
+        (at(plain), at(plain), Some(newest)),
+        (at(0), None, Some(plain)),
+        (None, at(plain), Some(plain)),
+        (other(), at(plain), Some(plain)),
+        (None, at(0), None),
+        (other(), at(0), None),
+        (None, at(newest), None),
+        (at(newest), None, None),
+        (Some(secret()), None, None),
+    ] {
+        run(async {
+            let (listener, address) = listen().await;
+            let seen = core::cell::Cell::new(0);
+            let node = async {
+                loop {
+                    if let Ok((incoming, hello)) = accept(next(&listener).await, theirs.as_ref()).await {
+                        seen.set(hello.feature_level);
+                        incoming.accept(&ack(newest)).await.unwrap();
+                    }
+                }
+            };
+            let (address, hello) = (address.to_string(), hello(newest));
+            let level = tokio::select! {
+                opened = connect_within(DEADLINE, &address, &hello, own.as_ref(), |_| Ok(())) => {
+                    opened.ok().map(|(_, ack)| ack.feature_level.min(seen.get()))
+                }
+                never = node => never,
+            };
+            assert_eq!(level, expected);
+        });
+    }
+}
+
+#[test]
 fn a_relay_with_tls_of_its_own_cannot_pass_the_proofs_on() {
     run(async {
         let ((relay, relay_address), (node, node_address)) = (listen().await, listen().await);

@@ -132,6 +132,7 @@ impl MetaGroup {
     /// # Errors
     /// The text of the error reply: the change was refused, or was not confirmed in time.
     pub fn write(&self, map: &ClusterMap, change: &MetaChange) -> Result<ClusterMap, String> {
+        self.secret.iter().for_each(|secret| secret.note_level(map.feature_level));
         let directory = Directory::default();
         let answer =
             meta::submit(&directory, map, &self.hello, self.secret.as_ref(), change, REQUEST_TIMEOUT);

@@ -46,7 +46,9 @@ impl Upgrade {
             .collect();
         let proxies = status.nodes.iter().filter_map(|node| node.proxy_level).min();
         if proxies.is_some_and(|known| known <= status.feature_level) {
-            waits.push("a proxy runs an older version".to_owned());
+            let is_secret_due = status.feature_level == level::PEER_SECRETS - 1;
+            let or_else = if is_secret_due { ", or a node or proxy has another peer secret" } else { "" };
+            waits.push(format!("a proxy runs an older version{or_else}"));
         }
         if !waits.is_empty() {
             return Self::Waits(waits);

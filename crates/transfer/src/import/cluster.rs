@@ -64,10 +64,10 @@ impl Cluster {
         let secret = match &args.target.at {
             _ if args.peer_secret.is_some() => args.peer_secret.clone(),
             None => args.target.file()?.0.load_peer_secret()?,
-            Some(_) => {
-                let of_up = || UserSecret::new(&map.name, seeds.clone()).find();
-                args.peer_secret_file.clone().or_else(of_up).as_deref().map(read_peer_secret).transpose()?
-            }
+            Some(_) => match &args.peer_secret_file {
+                Some(file) => Some(read_peer_secret(file)?),
+                None => UserSecret::new(&map.name, seeds.clone()).load()?,
+            },
         };
         let options = ProxyOptions::new(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), seeds);
         let proxy = server::start(ProxyOptions { secret, deadline: DEADLINE, is_private: true, ..options })
