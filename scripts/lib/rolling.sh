@@ -155,6 +155,7 @@ refusals_are_logged() { [ "$(grep -c "$1" "$dir/stranger.log")" -ge 3 ]; }
 
 # Starts one more proxy from $dir/stranger.toml, and waits until each node has refused it.
 is_refused() { # REASON
+  : >"$dir/stranger.log"
   start stranger
   eventually "three refusals with '$1'" refusals_are_logged "$1"
   kill -TERM "${pids[stranger]}"
