@@ -9,6 +9,10 @@ pub(super) const IN_FORCE: &str = "normal 335544320 0 0 slave 0 0 0 pubsub 33554
 /// The limits of the class `normal`. No connection has the class `slave`, so that has no limit.
 const NORMAL: [u64; 3] = [320 << 20, 0, 0];
 
+/// Redis's default for the class `slave`. Tools and people name all three classes to change one, so a fixed class takes its
+/// default of Redis too, and stays as it is.
+const SLAVE_OF_REDIS: [u64; 3] = [256 << 20, 64 << 20, 60];
+
 const FIXED_CLASS: &str = "only the class pubsub can be changed: the limit of normal clients is fixed, and no client \
                            is a replica";
 
@@ -57,8 +61,8 @@ fn pubsub_class(text: &str) -> Result<Option<[u64; 3]>, &'static str> {
     for [class, hard, soft, seconds] in groups {
         let fixed = match class.to_ascii_lowercase().as_str() {
             "pubsub" => None,
-            "normal" => Some(NORMAL),
-            "slave" | "replica" => Some([0; 3]),
+            "normal" => Some([NORMAL, [0; 3]]),
+            "slave" | "replica" => Some([[0; 3], SLAVE_OF_REDIS]),
             _ => return Err("Invalid client class specified in buffer limit configuration."),
         };
         let seconds = integer(seconds).and_then(|n| u32::try_from(n).ok());
@@ -68,7 +72,7 @@ fn pubsub_class(text: &str) -> Result<Option<[u64; 3]>, &'static str> {
         let limits = [hard, soft, seconds.into()];
         match fixed {
             None => pubsub = Some(limits),
-            Some(fixed) if fixed == limits => {}
+            Some(fixed) if fixed.contains(&limits) => {}
             Some(_) => return Err(FIXED_CLASS),
         }
     }
@@ -85,12 +89,13 @@ mod tests {
         assert_eq!(pubsub_class(IN_FORCE), Ok(Some([hard_bytes, soft_bytes, soft_s])));
         assert_eq!(parse("pubsub 1 1 1 PubSub 32mb 8mb 60").as_deref(), Ok(IN_FORCE));
         assert_eq!(parse("normal 320mb 0 0 replica 0 0 0").as_deref(), Ok(""));
+        assert_eq!(parse("normal 0 0 0 replica 256mb 64mb 60 pubsub 32mb 8mb 60").as_deref(), Ok(IN_FORCE));
         for (value, error) in [
             ("pubsub 1 2", "Wrong number"),
             ("master 1 2 3", "Invalid client class"),
             ("pubsub x 1 1", "Error in hard"),
             ("pubsub 1 1 -1", "Error in hard"),
-            ("pubsub 1 1 1 normal 0 0 0", "only the class pubsub"),
+            ("pubsub 1 1 1 normal 1mb 0 0", "only the class pubsub"),
         ] {
             assert!(parse(value).unwrap_err().starts_with(error), "{value}");
         }
