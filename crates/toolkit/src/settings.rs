@@ -10,7 +10,9 @@ use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_resp::ErrorClass;
 use ringfort_resp::reply::Value;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::settings::{AUTO, CLIENT_OUTPUT_BUFFER_LIMIT, MAXMEMORY, PROTECTED_MODE};
+use ringfort_wire::settings::{
+    AUTO, CLIENT_OUTPUT_BUFFER_LIMIT, MAXMEMORY, PIPELINE_ORDER, PROTECTED_MODE, PROXY_PIPELINE_ORDER,
+};
 
 use super::access::client::{AccessDenied, Client};
 use super::access::find::{Target, connect, in_parallel, query_json, resolve};
@@ -109,8 +111,11 @@ fn changeable_part<'a>(name: &str, value: &'a str) -> &'a str {
 /// The reply is no list.
 pub fn of_reply(reply: &Value) -> anyhow::Result<SettingValues> {
     let pairs = reply.elements().context("CONFIG GET returned no list")?.as_chunks().0;
+    let find = |wanted: &str| pairs.iter().find(|[name, _]| name.as_bytes() == Some(wanted.as_bytes()));
     let values = storable().filter_map(|setting| {
-        let [_, value] = pairs.iter().find(|[name, _]| name.as_bytes() == Some(setting.name.as_bytes()))?;
+        // Under the setting's own name, a cluster port shows its own order.
+        let of_proxies = find(PROXY_PIPELINE_ORDER).filter(|_| setting.name == PIPELINE_ORDER);
+        let [_, value] = of_proxies.or_else(|| find(setting.name))?;
         Some((setting.name.to_owned(), str::from_utf8(value.as_bytes()?).ok()?.to_owned()))
     });
     Ok(values.collect())

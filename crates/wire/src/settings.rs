@@ -64,6 +64,8 @@ pub const SCRIPT_UNITS: &str = "script-units";
 pub const NOTIFY_KEYSPACE_EVENTS: &str = "notify-keyspace-events";
 /// Which pipelined commands of a connection take effect in order: those on one `key`, or all of the `connection`.
 pub const PIPELINE_ORDER: &str = "pipeline-order";
+/// The name under which CONFIG GET on a cluster port shows the cluster's [`PIPELINE_ORDER`], beside the port's own.
+pub const PROXY_PIPELINE_ORDER: &str = "proxy-pipeline-order";
 /// Who must have a SET in the log before it is answered: a `majority` of the replicas, or only the `leader`.
 pub const ACKNOWLEDGE: &str = "acknowledge";
 /// Whether MSET, MGET, DEL and the other commands that a proxy can split are transactions if they span several slots.

@@ -6,6 +6,18 @@ use crate::support::cluster::{Cluster, Options};
 const JOBS: usize = 500;
 
 #[test]
+fn a_cluster_port_shows_its_own_order_and_tools_still_read_that_of_the_cluster() {
+    let cluster = Cluster::one_node();
+    let mut port = cluster.node_client(0);
+    assert!(port.call("CONFIG GET pipeline-order").ends_with("\nkey\r\n"));
+    assert!(cluster.client().call("CONFIG GET pipeline-order").ends_with("\nconnection\r\n"));
+    let settings = ringfort_toolkit::settings::of_reply(&port.value("CONFIG GET *")).expect("the settings");
+    assert_eq!(settings["pipeline-order"], "connection");
+    assert_eq!(port.call("CONFIG SET pipeline-order connection"), "+OK\r\n");
+    assert!(port.call("CONFIG GET pipeline-order").ends_with("\nconnection\r\n"));
+}
+
+#[test]
 fn under_connection_order_a_worker_finds_every_queued_job() {
     let cluster = Cluster::start(Options::default());
     // A node that has no map yet refuses CONFIG SET.

@@ -3,7 +3,7 @@
 use crate::clients::Clients;
 use crate::connection::Outcome;
 use crate::protected_mode::is_protected;
-use crate::{Args, Host};
+use crate::{Args, Host, Mode};
 use ringfort_resp::glob::Glob;
 use ringfort_resp::{CommandSpec, ReplyWriter};
 use ringfort_wire::MetaChange;
@@ -48,12 +48,19 @@ pub(crate) fn execute(
 
 fn get(args: Args<'_>, host: &dyn Host, clients: &Clients, out: &mut ReplyWriter<'_>) {
     let patterns: Vec<Glob> = args.iter().skip(2).map(Glob::nocase).collect();
-    let is_asked = |setting: &&Setting| patterns.iter().any(|p| p.is_match(setting.name.as_bytes()));
-    let found: Vec<&Setting> = settings::ALL.iter().filter(is_asked).collect();
+    let is_asked = |name: &str| patterns.iter().any(|p| p.is_match(name.as_bytes()));
+    let asked = settings::ALL.iter().filter(|setting| is_asked(setting.name));
+    let mut found: Vec<_> = asked.map(|setting| (setting.name, shown(setting, host, clients))).collect();
+    // `ringfort apply` and backups read the cluster's settings on a cluster port.
+    if let Some(map) =
+        host.map().filter(|_| host.my_node().is_some() && is_asked(settings::PROXY_PIPELINE_ORDER))
+    {
+        found.push((settings::PROXY_PIPELINE_ORDER, map.setting(settings::PIPELINE_ORDER).to_owned()));
+    }
     out.map(found.len());
-    for setting in found {
-        out.bulk(setting.name.as_bytes());
-        out.bulk(shown(setting, host, clients).as_bytes());
+    for (name, value) in found {
+        out.bulk(name.as_bytes());
+        out.bulk(value.as_bytes());
     }
 }
 
@@ -67,6 +74,11 @@ fn shown(setting: &Setting, host: &dyn Host, clients: &Clients) -> String {
         "port" => host.facts().tcp_port.to_string(),
         settings::PROTECTED_MODE => yes_or_no(is_protected(host.map())),
         "databases" if host.my_node().is_none() => DATABASES.to_string(),
+        settings::PIPELINE_ORDER
+            if host.my_node().is_some() && !clients.keeps_connection_order(Mode::Node) =>
+        {
+            "key".to_owned()
+        }
         "cluster-enabled" => yes_or_no(host.my_node().is_some()),
         _ => setting.value(host.map()).to_owned(),
     }
