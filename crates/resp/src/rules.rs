@@ -243,4 +243,7 @@ rules! {
     10 => follows_nodes,
     /// A replica that moves is exchanged for one in its own zone first.
     10 => exchanges_within_zones,
+
+    /// A script that cannot roam gets an error from KEYS, SCAN and DBSIZE, in place of the keys of its partition.
+    11 => refuses_partial_scans,
 }

@@ -37,6 +37,7 @@ const OTHER_SLOT: &str = "CROSSSLOT Script attempted to access keys that do not 
 const NO_PARTITION: &str = "CROSSSLOT A script sees only the partition of its keys; pass one in KEYS, or send this command outside of the script";
 /// Appended to both CROSSSLOT errors from level 7 on.
 const CROSSSLOT_CURE: &str = "; or use database 16 through a proxy, which keeps all its keys in one slot";
+const PARTIAL_SCAN: &str = "CROSSSLOT On a cluster port a script sees only the slot of its keys; give KEYS or SCAN a pattern with their hash tag, send this command outside of the script, or use a proxy";
 const NO_FLUSHALL: &str =
     "ERR FLUSHALL concerns other partitions, and is not allowed from script; use FLUSHDB";
 const TOO_MANY_WRITES: &[u8] = b"ERR a script writes too much for a transaction over several slots";
@@ -354,6 +355,12 @@ impl Slice<'_, '_> {
             }
             (_, Command::Keys | Command::Scan | Command::DbSize) => {
                 calls.script_context.slot.filter(|slot| *slot < SLOTS).ok_or(NO_PARTITION)?;
+                if calls.script_context.rules.refuses_partial_scans()
+                    && !calls.is_unsharded()
+                    && sees_other_slots(command, args, calls.script_context.slot)
+                {
+                    return Err(PARTIAL_SCAN);
+                }
             }
             (_, Command::RandomKey | Command::FlushDb) if calls.is_unsharded() => {}
             // A script of an unsharded database is not marked, but always comes from a proxy.

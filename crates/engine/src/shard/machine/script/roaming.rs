@@ -2,7 +2,7 @@
 //!
 //! Such a script *roams*. The partition undoes it, or the EXEC that contains it, and answers [`ROAMS`]. Only a script that
 //! its proxy has [marked](ringfort_wire::request::CommandBody::mark_roaming) can roam. Any other gets an error from the
-//! command, or an answer that covers only its partition. The exception is FLUSHALL or SWAPDB in an unsharded database.
+//! command. The exception is FLUSHALL or SWAPDB in an unsharded database.
 //!
 //! [`ROAMS`]: ringfort_wire::script::ROAMS
 

@@ -127,7 +127,10 @@ fn commands_that_a_script_may_send() {
          redis.call('select', 3) return redis.call('incr', 'k') -> :1
          return redis.call('incr', 'k') -> :1
          return redis.call('select', 32) -> -ERR DB index is out of range
-         return {redis.call('dbsize'), redis.call('keys', '*'), redis.call('scan', 0)} -> *3|:1|*1|$1|k|*2|$1|0|*1|$1|k
+         return redis.call('keys', '*') -> -CROSSSLOT On a cluster port
+         return redis.call('scan', 0) -> -CROSSSLOT On a cluster port
+         return redis.call('keys', '{c}*') -> -CROSSSLOT On a cluster port
+         return {redis.call('keys', '{k}*'), redis.call('scan', 0, 'match', '{k}*')} -> *2|*0|*2|$1|0|*0
          return redis.call('blpop', '{k}l', 0) -> $-1
          return redis.call('nosuch') -> -ERR Unknown Redis command called from script
          return redis.call('object') -> -ERR Wrong number of args
@@ -143,7 +146,8 @@ fn commands_that_a_script_may_send() {
          return type(os.clock()) -> $6|number
          #!lua flags=no-writes\\nreturn redis.call('del', 'k') -> -ERR Write commands are not allowed from read-only scripts.
          return redis.call('mset', '{k}2', 1, 'c', 1) -> -CROSSSLOT Script attempted
-         return redis.call('dbsize') -> :1",
+         return redis.call('dbsize') -> -CROSSSLOT On a cluster port
+         return redis.call('exists', '{k}2') -> :0",
     );
 }
 
