@@ -319,8 +319,9 @@ async fn stay_registered(shared: &Shared, work: impl Future<Output = ()>) {
     let port =
         LeasedPort { process: shared, take_map: &take_map, now_us: &now_us, wait: shared.options.deadline };
     let (lease, mut maps) = (LeaseKeeper::new(None), shared.maps.subscribe());
+    let mut members = maps.clone();
     tokio::select! {
-        () = registration.during(shared.maps.subscribe(), work) => {}
+        () = registration.during(async || drop(members.changed().await), work) => {}
         never = lease.keep(&port, async || drop(maps.changed().await)) => match never {},
     }
 }

@@ -94,6 +94,10 @@ impl Process for Metrics {
         &self.shared.clients
     }
 
+    fn is_node(&self) -> bool {
+        true
+    }
+
     fn proxy_clients(&self) -> Option<&Clients> {
         self.proxy.get().map(Arc::as_ref)
     }

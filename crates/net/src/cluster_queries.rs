@@ -2,7 +2,8 @@
 //!
 //! No file lists the proxies, and a node may be unable to connect to one. So each proxy keeps a link to every node, on which
 //! the node asks ([`registration`], [`registry`]). The asker sends its query to all nodes, and each passes it on. A proxy is
-//! thus reached as long as it reaches any node, and neither a leader nor a worker takes part.
+//! thus reached as long as it reaches any node, and neither a leader nor a worker takes part. A node's cluster port
+//! registers in the same way, for CLIENT PAUSE and UNPAUSE.
 //!
 //! | frame | direction | JSON body | an empty body |
 //! | --- | --- | --- | --- |
@@ -56,7 +57,7 @@ pub async fn serve_cluster_queries(process: &dyn Process, now_us: &dyn Fn() -> u
         let started = Instant::now();
         let mut answers = ask_cluster(process, query.clone()).await;
         if let (Query::Pause(_), Some(port_id)) = (&query, clients.cluster_queries().port_id()) {
-            answers.add_own(port_id, drain(clients, now_us).await);
+            answers.add_own(port_id, process.is_node(), drain(clients, now_us).await);
         }
         batch.finish(&answers, clients, wall_us() / 1000);
         // Long lists are work for the threads that accept connections. A client that asks in a loop gets half of their time.

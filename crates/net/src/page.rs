@@ -22,6 +22,10 @@ pub trait Process {
     fn map(&self) -> Option<Arc<ClusterMap>>;
     /// The clients of the process's main port.
     fn clients(&self) -> &Clients;
+    /// Whether the main port is a node's cluster port.
+    fn is_node(&self) -> bool {
+        false
+    }
     /// The clients of a node's proxy port, if it has one.
     fn proxy_clients(&self) -> Option<&Clients> {
         None

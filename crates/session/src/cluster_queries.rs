@@ -37,9 +37,9 @@ pub enum Query {
     Disconnect(String),
     /// CLIENT KILL on every proxy, which counts the connections.
     Kill(KillFilter),
-    /// CLIENT PAUSE on every proxy, which answers [`DRAINED`] once it has no write in flight.
+    /// CLIENT PAUSE on every proxy and cluster port, which answers [`DRAINED`] once it has no write in flight.
     Pause(PauseRequest),
-    /// CLIENT UNPAUSE on every proxy.
+    /// CLIENT UNPAUSE on every proxy and cluster port.
     Unpause,
 }
 

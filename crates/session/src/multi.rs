@@ -159,7 +159,7 @@ impl Session {
             _ if spec.command == Command::LockAcquire => Err(NOT_ALLOWED.to_owned()),
             // EXEC cannot wait for other processes.
             _ if matches!(spec.name, "ringfort|top" | "ringfort|disconnect") => Err(NOT_ALLOWED.to_owned()),
-            _ if self.connection.controls_all_proxies(self.mode, spec, host) => Err(NOT_ALLOWED.to_owned()),
+            _ if self.connection.controls_other_ports(self.mode, spec, host) => Err(NOT_ALLOWED.to_owned()),
             _ if is_about_replies => Err(NOT_ALLOWED.to_owned()),
             // Reads queued after CLIENT TRACKING ON would not be tracked.
             _ if crate::commands::tracking::is_start(spec, args) => Err(NOT_ALLOWED.to_owned()),

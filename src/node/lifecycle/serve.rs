@@ -11,10 +11,12 @@ use ringfort_engine::shard::Diverged;
 use ringfort_engine::worker::core::ReplayFailed;
 use ringfort_engine::worker::shared::NodeState;
 use ringfort_engine::worker::shell::Inbox;
+use ringfort_net::Registration;
 use ringfort_net::current_map::survey;
-use ringfort_net::system::{random, wall_us};
+use ringfort_net::system::{boot_us, random, wall_us};
 use ringfort_proxy::server::{MapSource, ProxyOptions, Running, TlsOptions, give_map, start_hosted};
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,6 +62,7 @@ pub(super) async fn serve(
         control.start_access_lease();
         control.close_open_cluster().await?;
         services.tls_thread = accept_clients(node, ports, inboxes)?;
+        spawn_local(register_cluster_port(Rc::clone(control), node.config.client));
         tokio::join!(access_confirmed, give_proxy_its_map(control, services.proxy.as_ref()));
         report_ready(node);
         std::future::pending::<anyhow::Result<Infallible>>().await
@@ -104,6 +107,18 @@ pub(super) fn accept_clients(
         return Ok(None);
     }
     listeners::start_tls(ports.tls, Arc::clone(tls), acceptor).map(Some)
+}
+
+/// Lets CLIENT PAUSE and UNPAUSE reach the cluster port at `address`, for as long as the node runs.
+async fn register_cluster_port(control: Rc<Control>, address: SocketAddr) {
+    let registration =
+        Registration { process: &*control.metrics, address, is_in_node: true, now_us: &boot_us };
+    let mut epoch = 0;
+    let new_map = async || {
+        control.shared.newer_than(epoch).await;
+        epoch = control.shared.epoch();
+    };
+    registration.during(new_map, std::future::pending()).await;
 }
 
 /// Starts the node's proxy on the workers' threads, if the node has a proxy port.

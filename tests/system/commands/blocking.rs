@@ -151,7 +151,7 @@ fn stop_during_a_pop(is_of_proxy: bool, majority: Majority) -> bool {
     let leader = cluster.leader_of("jobs");
     let followers = [1, 2].map(|n| (leader + n) % 3);
     let connect = |to_proxy| if to_proxy { cluster.client() } else { cluster.node_client(leader) };
-    let [mut near, mut far, mut admin] = [is_of_proxy, !is_of_proxy, is_of_proxy].map(connect);
+    let [mut near, mut admin] = [is_of_proxy; 2].map(connect);
     // A first pop opens the lane's session. Without one, the second would not reach the log.
     assert_eq!(near.call("RPUSH jobs first"), ":1\r\n");
     assert!(near.call("BLPOP jobs 0").contains("first"));
@@ -159,12 +159,18 @@ fn stop_during_a_pop(is_of_proxy: bool, majority: Majority) -> bool {
 
     // The pause keeps the waiter from using its offer until the followers have stopped.
     assert_eq!(near.call("CLIENT PAUSE 600000 WRITE"), "+OK\r\n");
+    // Only a port that starts later is not paused.
+    let far = cluster.addresses[followers[0]].proxy;
+    cluster.kill(followers[0]);
+    cluster.start_node(followers[0]);
+    cluster.wait_until_proxy_serves(far);
+    let mut far = Client::connect(far);
     assert_eq!(
         [far.call("RPUSH jobs x"), far.call("EXPIREAT jobs 9000000000"), near.call("LLEN jobs")],
         [":1\r\n"; 3]
     );
     followers.iter().for_each(|n| cluster.node(*n).signal(Signal::STOP));
-    // A proxy acts at once, and answers only when it has given up on the proxy ports of the followers.
+    // The port acts at once, and answers only when it has given up on the ports of the followers.
     admin.send(b"CLIENT UNPAUSE\r\n").expect("sent");
     // The pop has begun by the time that a later write is answered.
     near.call("DEL {jobs}other");

@@ -147,6 +147,32 @@ fn a_partition_with_its_majority_is_served_without_that_of_the_meta_group() {
 }
 
 #[test]
+fn a_pause_of_any_port_holds_the_writes_of_all() {
+    let mut cluster = Cluster::start(Options { workers: 2, ..Options::default() });
+    let (key, node) = (key_led_by(&cluster, 1), cluster.addresses[1].client);
+    let mut reader = cluster.client();
+    assert_eq!(reader.call(&format!("SET {key} 0")), OK);
+    for (round, port) in [cluster.proxy_address, cluster.addresses[0].client, node].into_iter().enumerate() {
+        let mut admin = Client::connect(port);
+        confirmed(&mut admin, "CLIENT PAUSE 600000 WRITE");
+        let mut writers = [cluster.client(), Client::connect(node)];
+        writers
+            .iter_mut()
+            .for_each(|writer| writer.send(format!("INCR {key}\r\n").as_bytes()).expect("sent"));
+        wait_for_part(&mut reader, "CLIENT LIST", "flags=b");
+        wait_for_part(&mut Client::connect(node), "CLIENT LIST", "flags=b");
+        assert_eq!(reader.call(&format!("GET {key}")), format!("$1\r\n{}\r\n", 2 * round));
+        confirmed(&mut admin, "CLIENT UNPAUSE");
+        writers.iter_mut().for_each(|writer| assert!(writer.reply().starts_with(':')));
+    }
+    cluster.node(2).signal(Signal::STOP);
+    let refusal = reader.call("CLIENT PAUSE 1");
+    assert!(refusal.contains(&format!("cluster port {}", cluster.addresses[2].client)), "{refusal}");
+    cluster.kill(2);
+    assert_eq!(confirmed(&mut reader, "CLIENT PAUSE 1"), OK);
+}
+
+#[test]
 fn kill_and_pause_reach_every_proxy_or_say_which_they_have_missed() {
     let mut cluster = Cluster::start(Options { workers: 2, ..Options::default() });
     let (ports, mut admin) = (proxies(&cluster), Client::connect(cluster.addresses[0].proxy));

@@ -3,7 +3,7 @@
 use super::faults::require_cuts;
 use super::recovery::lose_folder;
 use crate::membership::split::split;
-use crate::support::client::call_at;
+use crate::support::client::{call_at, wait_for_part};
 use crate::support::cluster::{Cluster, HAND_OVER, Options, START, free_ports};
 use crate::support::pausing_relay::PausingRelay;
 use crate::support::process::Process;
@@ -242,6 +242,7 @@ fn a_restore_fails_if_a_partition_restarts_empty_meanwhile() {
     let (mut cluster, mut restore) = start_paused_restore();
     lose_folder(&mut cluster, 2);
     cluster.start_node(2);
+    wait_for_part(&mut cluster.node_client(0), "CLIENT UNPAUSE", "+OK");
     assert_eq!(restore.exit_status(HAND_OVER).code(), Some(1), "{}", restore.output());
     contains(restore.output(), "restarted during the load").unwrap();
     stdout_of(cluster.tool("restore --merge").arg(cluster.folder.0.join("cache.rdb")));
@@ -254,6 +255,7 @@ fn a_split_does_not_hide_from_a_restore_that_a_partition_has_restarted_empty() {
     restore.signal(Signal::STOP);
     lose_folder(&mut cluster, 2);
     cluster.start_node(2);
+    wait_for_part(&mut cluster.node_client(0), "CLIENT UNPAUSE", "+OK");
     // The new partitions serve another database, and refuse the writes of the restore's like the old ones.
     let mut client = cluster.client();
     for key in &keys {

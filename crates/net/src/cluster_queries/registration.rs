@@ -12,10 +12,9 @@ use core::time::Duration;
 use ringfort_resolver::next_finished;
 use ringfort_ring::NodeId;
 use ringfort_session::{ProxyAnswer, ProxyIdentity, Query, QueryFrame};
-use ringfort_wire::{ClusterMap, FrameKind};
+use ringfort_wire::FrameKind;
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
-use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -29,11 +28,11 @@ const ANSWERED_MAX: usize = 1024;
 
 /// A proxy as the nodes get to know it.
 pub struct Registration<'a> {
-    /// The proxy.
+    /// The proxy, or the node whose cluster port registers.
     pub process: &'a dyn Process,
     /// The address for clients.
     pub address: SocketAddr,
-    /// Whether this is a node's proxy port.
+    /// Whether this is a port of a node.
     pub is_in_node: bool,
     /// Reads the clock of the proxy's workers, µs.
     pub now_us: &'a dyn Fn() -> u64,
@@ -41,22 +40,19 @@ pub struct Registration<'a> {
 
 impl Registration<'_> {
     /// Keeps a link to each node of the newest map until `work` ends, and then announces the proxy's stop.
-    pub async fn during(
-        &self,
-        mut maps: watch::Receiver<Option<Arc<ClusterMap>>>,
-        work: impl Future<Output = ()>,
-    ) {
+    /// `new_map` waits for the next map.
+    pub async fn during(&self, mut new_map: impl AsyncFnMut(), work: impl Future<Output = ()>) {
         let (stop, answered) = (watch::Sender::new(false), RefCell::default());
         let (mut nodes, mut links) = (BTreeSet::new(), Vec::new());
         let mut work = pin!(work);
         loop {
-            let map = maps.borrow_and_update().clone();
+            let map = self.process.map();
             for node in map.iter().flat_map(|map| &map.nodes).filter(|node| nodes.insert(node.id.clone())) {
                 links.push(Box::pin(self.keep_link(node.id.clone(), &answered, stop.subscribe())));
             }
             tokio::select! {
                 () = &mut work => break,
-                Ok(()) = maps.changed() => {}
+                () = new_map() => {}
                 Some(left) = next_finished(&mut links) => nodes.retain(|node| *node != left),
             }
         }
@@ -103,6 +99,7 @@ impl Registration<'_> {
             port_id: self.process.clients().cluster_queries().port_id().unwrap_or(0),
             name: name(self.address, link.tcp.local_addr()?.ip()),
             is_in_node: self.is_in_node,
+            is_cluster_port: self.process.is_node(),
         };
         send(link, FrameKind::ProxyHello, &serde_json::to_vec(&identity)?).await?;
         loop {
@@ -126,6 +123,8 @@ impl Registration<'_> {
         answered.borrow_mut().truncate(ANSWERED_MAX);
         let clients = self.process.clients();
         ProxyAnswer::Text(match query {
+            // A node of version 0.6.0 takes a cluster port for a proxy.
+            Query::ClientList | Query::Kill(_) if self.process.is_node() => String::new(),
             Query::ClientList => clients.list_for_others((self.now_us)()),
             Query::Activity | Query::ProxyActivity => {
                 clients.activity_json(self.process.map().as_deref(), wall_us() / 1000)

@@ -141,6 +141,7 @@ impl ProxyRegistry {
         });
         let is_asked = |proxy: &&Rc<KnownProxy>| match frame.query {
             _ if frame.except_port == Some(proxy.identity.port_id) => false,
+            Query::ClientList | Query::Kill(_) if proxy.identity.is_cluster_port => false,
             // CLIENT LIST does not wait for every node, so it reaches the nodes' proxy ports like other proxies.
             Query::ClientList => true,
             Query::Activity | Query::ProxyActivity | Query::Disconnect(_) => !proxy.identity.is_in_node,

@@ -37,7 +37,7 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "client|pause",
-        "on a proxy, [the clients of all proxies](../operate/monitor.md#clients), and not inside MULTI, because it waits for them; on a cluster port, only its own; CLIENT UNPAUSE is never paused, so that a pause can always be ended",
+        "[the clients of all ports](../operate/monitor.md#clients), and not inside MULTI, because it waits for them; CLIENT UNPAUSE is never paused, so that a pause can always be ended",
     ),
     (
         "client|tracking",

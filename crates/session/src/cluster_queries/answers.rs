@@ -2,6 +2,7 @@
 
 use super::Query;
 use core::cmp::Reverse;
+use core::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -19,8 +20,17 @@ pub struct ProxyIdentity {
     pub port_id: u64,
     /// The proxy's address, for operators.
     pub name: String,
-    /// Whether this is a node's proxy port.
+    /// Whether this is a port of a node.
     pub is_in_node: bool,
+    /// Whether this is a node's cluster port. It registers like a proxy, so that a pause reaches it through any node.
+    #[serde(default)]
+    pub is_cluster_port: bool,
+}
+
+impl fmt::Display for ProxyIdentity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", if self.is_cluster_port { "cluster port" } else { "proxy" }, self.name)
+    }
 }
 
 /// What one node has from a proxy. Of the accounts of several nodes, the greatest counts.
@@ -48,8 +58,8 @@ pub enum NodeFrame {
 pub struct Answers {
     /// The id of every node, with its own answer once that is there.
     nodes: Vec<(String, Option<String>)>,
-    /// The name and the answer of each proxy, by its port id.
-    proxies: BTreeMap<u64, (String, ProxyAnswer)>,
+    /// Each proxy with its answer, by its port id.
+    proxies: BTreeMap<u64, (ProxyIdentity, ProxyAnswer)>,
 }
 
 impl Answers {
@@ -62,17 +72,23 @@ impl Answers {
     pub fn add(&mut self, node: usize, frame: NodeFrame) {
         match frame {
             NodeFrame::Own(text) => self.nodes[node].1 = Some(text),
-            NodeFrame::Proxy(ProxyIdentity { port_id, name, .. }, answer) => {
-                if self.proxies.get(&port_id).is_none_or(|(_, known)| *known < answer) {
-                    self.proxies.insert(port_id, (name, answer));
+            NodeFrame::Proxy(proxy, answer) => {
+                if self.proxies.get(&proxy.port_id).is_none_or(|(_, known)| *known < answer) {
+                    self.proxies.insert(proxy.port_id, (proxy, answer));
                 }
             }
         }
     }
 
-    /// Adds the answer of the proxy that asks.
-    pub fn add_own(&mut self, port_id: u64, text: String) {
-        self.proxies.insert(port_id, ("that you have asked".to_owned(), ProxyAnswer::Text(text)));
+    /// Adds the answer of the port that asks.
+    pub fn add_own(&mut self, port_id: u64, is_cluster_port: bool, text: String) {
+        let own = ProxyIdentity {
+            port_id,
+            name: "that you have asked".to_owned(),
+            is_in_node: is_cluster_port,
+            is_cluster_port,
+        };
+        self.proxies.insert(port_id, (own, ProxyAnswer::Text(text)));
     }
 
     /// Whether a majority of the nodes has answered, and no other node holds a proxy's answer.
@@ -83,7 +99,7 @@ impl Answers {
 
     /// The `proxies` of a report: each has a `name`, and its activity as `port` or else the time `heard_s`.
     pub fn proxies_json(&self) -> String {
-        let proxies = self.proxies.values().map(|(name, answer)| match answer {
+        let proxies = self.proxies.values().map(|(ProxyIdentity { name, .. }, answer)| match answer {
             ProxyAnswer::Text(port) => format!(r#"{{"name":{},"port":{port}}}"#, json!(name)),
             ProxyAnswer::Silent(heard_s) => json!({ "name": name, "heard_s": heard_s }).to_string(),
             ProxyAnswer::Elsewhere => json!({ "name": name }).to_string(),
@@ -147,7 +163,7 @@ impl Answers {
             .filter(|(_, answer)| !matches!(answer, ProxyAnswer::Text(text) if is_done(text)));
         let missing: Vec<_> = nodes
             .map(|(id, _)| format!("node {id}"))
-            .chain(proxies.map(|(name, _)| format!("proxy {name}")))
+            .chain(proxies.map(|(proxy, _)| proxy.to_string()))
             .collect();
         if missing.is_empty() {
             Ok(())
@@ -182,7 +198,7 @@ impl Answers {
     fn silent(&self) -> Vec<String> {
         let nodes = self.nodes.iter().filter(|(_, text)| text.is_none()).map(|(id, _)| format!("node {id}"));
         let proxies = self.proxies.values().filter(|(_, answer)| !matches!(answer, ProxyAnswer::Text(_)));
-        nodes.chain(proxies.map(|(name, _)| format!("proxy {name}"))).collect()
+        nodes.chain(proxies.map(|(proxy, _)| proxy.to_string())).collect()
     }
 }
 
@@ -193,7 +209,8 @@ mod tests {
     #[test]
     fn a_disconnection_succeeds_only_with_the_answer_of_every_process() {
         let mut answers = Answers::new(["a", "b", "c"].map(str::to_owned).into_iter());
-        let proxy = ProxyIdentity { port_id: 7, name: "p:1".to_owned(), is_in_node: false };
+        let proxy =
+            ProxyIdentity { port_id: 7, name: "p:1".to_owned(), is_in_node: false, is_cluster_port: false };
         let query = Query::Disconnect("u".to_owned());
         // The proxy is cut off from `a`, and has given its answer to `c`, which is slow.
         for (node, answer) in [ProxyAnswer::Silent(5), ProxyAnswer::Elsewhere].into_iter().enumerate() {

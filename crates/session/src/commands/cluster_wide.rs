@@ -1,5 +1,5 @@
-//! The commands that send a [cluster query](crate::cluster_queries): RINGFORT TOP and DISCONNECT, and on a proxy RINGFORT
-//! BIGKEYS and CLIENT LIST, KILL, PAUSE and UNPAUSE.
+//! The commands that send a [cluster query](crate::cluster_queries): RINGFORT TOP and DISCONNECT, CLIENT PAUSE and
+//! UNPAUSE, and on a proxy RINGFORT BIGKEYS and CLIENT LIST and KILL.
 
 use super::client_list::{KillFilter, ListFilter, PauseRequest};
 use crate::cluster_queries::{Query, QueryOutcome, Waiter};
@@ -43,11 +43,11 @@ pub(crate) fn refusal(args: Args<'_>, host: &dyn Host) -> String {
 }
 
 impl Connection {
-    /// Whether a command is a CLIENT KILL, PAUSE or UNPAUSE that concerns the other proxies too.
-    pub(crate) fn controls_all_proxies(&self, mode: Mode, spec: &CommandSpec, host: &dyn Host) -> bool {
+    /// Whether a command is a CLIENT KILL, PAUSE or UNPAUSE that concerns other ports too.
+    pub(crate) fn controls_other_ports(&self, mode: Mode, spec: &CommandSpec, host: &dyn Host) -> bool {
         let clients = self.clients.all();
-        matches!(spec.name, "client|kill" | "client|pause" | "client|unpause")
-            && mode == Mode::Proxy
+        (matches!(spec.name, "client|pause" | "client|unpause")
+            || spec.name == "client|kill" && mode == Mode::Proxy)
             && clients.standalone.get().is_none()
             && clients.cluster_queries().port_id().is_some()
             && host.map().is_some_and(|map| map.feature_level >= level::CLUSTER_CLIENTS)
@@ -95,7 +95,7 @@ impl Session {
         host.map()?;
         let args = Args::new(&self.decoder, &self.input[start..], 0);
         let now_us = self.connection.clients.now_us();
-        let is_for_all = self.connection.controls_all_proxies(self.mode, spec, host);
+        let is_for_all = self.connection.controls_other_ports(self.mode, spec, host);
         match spec.name {
             "client|kill" if is_for_all => {
                 let filter = KillFilter::parse(args, self.id(), host)
