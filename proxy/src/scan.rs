@@ -43,8 +43,8 @@ struct Part {
     partition: PartitionId,
     /// The number of keys that the partition had when it was counted; 0 if it has not been.
     size: u64,
-    /// The partition's reply; `None` until it arrives, and for a partition that is left out.
-    reply: Option<Vec<u8>>,
+    /// The partition's reply; empty until it arrives.
+    reply: Vec<u8>,
 }
 
 /// The state of one call of SCAN.
@@ -128,15 +128,15 @@ impl Scan {
 
     fn first_step(&mut self) -> ScanStep {
         match self.ahead.front() {
-            Some(&partition) => self.scan(vec![Part { partition, size: 0, reply: None }]),
+            Some(&partition) => self.scan(vec![Part { partition, size: 0, reply: Vec::new() }]),
             None => self.finish(),
         }
     }
 
-    /// Takes the reply to read number `part` of the last step, or `None` to leave its partition out. Each read must be
-    /// answered once. Returns the next step once all are.
-    pub fn answer(&mut self, part: usize, reply: Option<&[u8]>) -> Option<ScanStep> {
-        self.parts.get_mut(part)?.reply = reply.map(<[u8]>::to_vec);
+    /// Takes the reply to read number `part` of the last step. Each read must be answered once.
+    /// Returns the next step once all are.
+    pub fn answer(&mut self, part: usize, reply: &[u8]) -> Option<ScanStep> {
+        self.parts.get_mut(part)?.reply = reply.to_vec();
         self.missing -= 1;
         if self.missing != 0 {
             return None;
@@ -156,22 +156,20 @@ impl Scan {
 
     /// The memory of the keys and replies so far, in bytes.
     pub(crate) fn held_bytes(&self) -> usize {
-        self.keys.capacity() + self.parts.iter().flat_map(|part| &part.reply).map(Vec::len).sum::<usize>()
+        self.keys.capacity() + self.parts.iter().map(|part| part.reply.len()).sum::<usize>()
     }
 
     /// Joins the batches in the order of the partitions, up to the first that has not reached its partition's end.
     fn take_batches(&mut self, parts: Vec<Part>) -> ScanStep {
         for Part { partition, size, reply } in parts {
-            if let Some(reply) = reply {
-                let Some((next, keys)) = parse_batch(&reply) else { return self.fail(&reply) };
-                keys.iter().for_each(|key| self.keys.extend_from_slice(key));
-                self.key_count += keys.len();
-                self.left = self.left.saturating_sub(size.max(keys.len() as u64));
-                // The later batches are dropped here, because the next call returns their keys.
-                if next != self.end_of(partition) {
-                    self.cursor = next;
-                    return self.finish();
-                }
+            let Some((next, keys)) = parse_batch(&reply) else { return self.fail(&reply) };
+            keys.iter().for_each(|key| self.keys.extend_from_slice(key));
+            self.key_count += keys.len();
+            self.left = self.left.saturating_sub(size.max(keys.len() as u64));
+            // The later batches are dropped here, because the next call returns their keys.
+            if next != self.end_of(partition) {
+                self.cursor = next;
+                return self.finish();
             }
             self.pass_partition();
             if BATCH_BYTES_MAX <= self.keys.len() {
@@ -185,9 +183,9 @@ impl Scan {
     fn take_sizes(&mut self, parts: Vec<Part>) -> ScanStep {
         let (mut chosen, mut sum) = (Vec::new(), 0);
         for Part { partition, reply, .. } in parts {
-            let size = reply.as_deref().map_or(Some(0), |reply| u64::try_from(reply::integer(reply)?).ok());
+            let size = reply::integer(&reply).and_then(|size| u64::try_from(size).ok());
             match size {
-                None if chosen.is_empty() => return self.fail(&reply.unwrap_or_default()),
+                None if chosen.is_empty() => return self.fail(&reply),
                 None => {
                     // End the call before the failed partition, instead of waiting for it a second time.
                     self.window = 0;
@@ -197,7 +195,7 @@ impl Scan {
                 // Forget an empty partition between two chosen ones. The cursor passes it when it reaches the next.
                 Some(0) => self.ahead.retain(|other| *other != partition),
                 Some(size) => {
-                    chosen.push(Part { partition, size, reply: None });
+                    chosen.push(Part { partition, size, reply: Vec::new() });
                     sum = size.saturating_add(sum);
                     if self.left <= sum {
                         break;
@@ -214,7 +212,7 @@ impl Scan {
             return self.finish();
         }
         let next = self.ahead.iter().take(core::mem::replace(&mut self.window, WINDOW_MAX));
-        let parts: Vec<_> = next.map(|&partition| Part { partition, size: 0, reply: None }).collect();
+        let parts: Vec<_> = next.map(|&partition| Part { partition, size: 0, reply: Vec::new() }).collect();
         let db_size = encode_command(Command::DbSize, self.protocol, self.database, &[]);
         let reads = parts.iter().map(|part| (part.partition, db_size.clone())).collect();
         (self.asked, self.missing, self.parts) = (Command::DbSize, parts.len(), parts);

@@ -126,6 +126,7 @@ async fn observe(control: Rc<Control>) {
             map = newer;
             peers.follow(&map, &control);
         }
+        *shared.absent_peers.lock() = peers.absent();
         clock::record_change(shared, &mut is_clock_wrong);
         if has_missed_some {
             leaders = LeaderChanges::default();

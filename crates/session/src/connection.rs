@@ -60,6 +60,8 @@ pub(crate) struct Connection {
     /// The mark of the import that the client has named in [RINGFORT IMPORT WRITES](crate::commands::import); 0 if none.
     pub(crate) import_mark: u8,
     is_readonly: bool,
+    /// Whether the client has asked for the slots, and the host has yet to take note.
+    pub(crate) has_shown_slots: bool,
     /// Whether the client connected over TLS, so that it is redirected to TLS addresses.
     pub(crate) is_tls: bool,
     /// Whether the client has sent MONITOR.
@@ -104,6 +106,7 @@ impl Connection {
             acknowledgement: Acknowledgement::default(),
             import_mark: 0,
             is_readonly: false,
+            has_shown_slots: false,
             is_tls: false,
             is_monitor: false,
             is_subscriber: false,
@@ -363,6 +366,7 @@ impl Connection {
             Command::Function => return crate::commands::function::execute(spec, args, host, out),
             Command::Config => return config::execute(spec, args, host, self.clients.all(), out),
             Command::Cluster => {
+                self.has_shown_slots |= matches!(spec.short_name(), "slots" | "shards" | "nodes");
                 let proxy = self.clients.all().advertised().address(&self.record.address.local, self.is_tls);
                 return cluster::execute(spec, args, host, proxy, self.is_tls, self.is_readonly, out);
             }

@@ -298,8 +298,8 @@ fn classify_connection_command(
     Dispatch::Connection(spec)
 }
 
-/// Classifies CLUSTER COUNTKEYSINSLOT or GETKEYSINSLOT. As in Redis Cluster, a node reports any slot that another node
-/// serves as empty.
+/// Classifies CLUSTER COUNTKEYSINSLOT or GETKEYSINSLOT. As in Redis Cluster, a primary reports any slot that another node
+/// serves as empty. A node that leads nothing redirects, because only a client with outdated slots would ask it.
 fn classify_slot_query(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
     if unsharded_slot(args.database).is_some() {
         let error =
@@ -311,8 +311,11 @@ fn classify_slot_query(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Ho
         Err(error) => return Dispatch::error(spec, error),
     };
     let Some(map) = host.map() else { return Dispatch::error(spec, NO_MAP) };
-    let is_elsewhere =
-        host.my_node().zip(host.leader_of(map.partitions.of(slot))).is_some_and(|(me, leader)| me != leader);
+    let is_primary = |me| map.partitions.iter().any(|partition| host.leader_of(partition) == Some(me));
+    let is_elsewhere = host
+        .my_node()
+        .zip(host.leader_of(map.partitions.of(slot)))
+        .is_some_and(|(me, leader)| me != leader && is_primary(me));
     match spec.command {
         Command::SlotCount if is_elsewhere => Dispatch::Reply(spec, b":0\r\n"),
         _ if is_elsewhere => Dispatch::Reply(spec, b"*0\r\n"),

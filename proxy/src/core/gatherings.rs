@@ -65,7 +65,7 @@ impl Gathering {
     ) -> Option<ScanStep> {
         let (step, bytes) = match &mut self.parts {
             Parts::Joined(parts) => (parts.answer(part, reply).map(ScanStep::Reply), parts.held_bytes()),
-            Parts::Scan(scan) => (scan.answer(part, Some(reply)), scan.held_bytes()),
+            Parts::Scan(scan) => (scan.answer(part, reply), scan.held_bytes()),
         };
         if bytes != self.counted && !matches!(step, Some(ScanStep::Reply(_))) {
             self.count(bytes, clients);

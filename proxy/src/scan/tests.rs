@@ -70,7 +70,7 @@ impl Model {
             self.round_trips += 1;
             // Replies arrive in any order.
             let mut reads = reads.iter().enumerate().rev();
-            step = reads.find_map(|(i, (p, body))| scan.answer(i, Some(&self.read(*p, body)))).unwrap();
+            step = reads.find_map(|(i, (p, body))| scan.answer(i, &self.read(*p, body))).unwrap();
         }
     }
 

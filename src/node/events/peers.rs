@@ -12,7 +12,7 @@ use ringfort_session::{Event, EventKind};
 use ringfort_wire::hello::HelloAck;
 use ringfort_wire::{ClusterMap, FrameKind, frame};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
 use std::rc::Rc;
@@ -60,6 +60,15 @@ impl Peers {
                 (Rc::clone(&peer), spawn_local(listen(Rc::clone(control), node.clone(), peer)))
             });
         }
+    }
+
+    /// The members that are lost or stopping.
+    pub(super) fn absent(&self) -> BTreeSet<NodeId> {
+        let absent = self
+            .0
+            .iter()
+            .filter(|(_, (peer, _))| matches!(peer.borrow().condition.as_deref(), Some(LOST | STOPPING)));
+        absent.map(|(node, _)| node.clone()).collect()
     }
 
     pub(super) fn are_all_lost(&self) -> bool {

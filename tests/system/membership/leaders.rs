@@ -5,7 +5,7 @@ use super::moves::{apply, healthy_cluster_of};
 use crate::support::checker::Checker;
 use crate::support::cluster::{Cluster, Options, assert_clean};
 
-fn gathered(options: Options) -> Cluster {
+pub(super) fn gathered(options: Options) -> Cluster {
     let cluster = healthy_cluster_of(Options { leaders: Some("auto".to_owned()), ..options });
     cluster.wait_for_preferred_leaders();
     cluster

@@ -3,6 +3,7 @@
 mod addresses;
 mod announcements;
 mod bootstrap;
+mod cluster_ports;
 mod drain;
 mod follow;
 mod leaders;

@@ -47,7 +47,7 @@ fn every_port_names_the_leader_of_the_one_slot() {
         }
         equals(other.exec("DBSIZE;GET a"), moved)?;
         starts_with(other.exec("DBSIZE"), "-MOVED 0 ")?;
-        equals(other.call("DBSIZE"), ":0\r\n")?;
+        starts_with(other.call("DBSIZE"), "-CLUSTERDOWN This node leads no slots")?;
         equals(own.exec("DBSIZE;EXISTS a {b}"), "*2\r\n:2\r\n:2\r\n")?;
         equals(own.call("SCAN 0 MATCH {b}*"), "*2\r\n$1\r\n0\r\n*1\r\n$3\r\n{b}\r\n")?;
         ('a'..='h').try_for_each(|channel| equals(own.call(&format!("SPUBLISH {channel} m")), ":0\r\n"))

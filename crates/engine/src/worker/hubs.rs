@@ -127,7 +127,7 @@ impl AttachedHubs {
         self.put(route, ports, |out| HubEvent::Forgot {}.encode(out));
     }
 
-    /// Whether a hub gets keyspace events and prefix invalidations from this node. Hubs of other nodes do not.
+    /// Whether a hub belongs to a proxy or to this node. Only those get prefix invalidations.
     fn receives_key_events(&self, hub_key: u64) -> bool {
         self.attached.get(hub_key).is_some_and(|attached| !attached.is_foreign)
     }

@@ -6,7 +6,7 @@ mod links;
 mod peers;
 
 pub use super::exchange::WorkerMessage;
-pub(super) use clients::{Client, LOADING, count_part, is_not_led};
+pub(super) use clients::{Client, LOADING, PARTITION_MISSED, count_part, is_not_led};
 pub(super) use links::Link;
 pub(crate) use peers::PEER_BYTES_MAX;
 pub(super) use peers::put_raft_frame;

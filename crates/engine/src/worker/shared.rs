@@ -20,6 +20,7 @@ use super::leaders::Leaders;
 use super::meta_vote::MetaVote;
 use super::node_health::NodeHealth;
 use super::node_lease::SharedLease;
+use super::primaries::ShownSlots;
 use super::splits::NodeSplits;
 use super::unreached::UnreachedPeers;
 use crate::shard::memory::budget::NodeMemory;
@@ -34,7 +35,7 @@ use ringfort_session::Usage;
 use ringfort_session::clients::Clients;
 use ringfort_wire::budget;
 use ringfort_wire::map::WorkerPorts;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::Notify;
@@ -112,6 +113,9 @@ pub struct Shared {
     pub noted_writes: OnceLock<Vec<&'static AtomicU64>>,
     /// The peers that the workers cannot reach.
     pub unreached: UnreachedPeers,
+    /// The members that are lost or stopping, which CLUSTER shows as failed.
+    pub absent_peers: Mutex<BTreeSet<NodeId>>,
+    pub(super) shown_slots: ShownSlots,
     /// The clients of the node's own port. It has one part per worker, and a last one for clients that connect before
     /// the node serves.
     pub clients: Arc<Clients>,
@@ -181,6 +185,8 @@ impl Shared {
             meta_vote: Mutex::new(MetaVote::Full),
             noted_writes: OnceLock::new(),
             unreached: UnreachedPeers::default(),
+            absent_peers: Mutex::default(),
+            shown_slots: ShownSlots::default(),
             clients: Clients::new(usize::from(workers) + 1, Default::default()),
             digests_asked: AtomicU64::new(0),
             largest_keys: Searches::new(workers),

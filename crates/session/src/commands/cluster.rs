@@ -42,9 +42,9 @@ pub(crate) fn execute(
     let map = &*view.map;
     match name {
         "slots" if is_readonly && host.my_node().is_some() => {
-            write_slots(&ranges_of_readers(map, view), is_tls, out)
+            write_slots(&ranges_of_readers(map, view), view, is_tls, out)
         }
-        "slots" => write_slots(&ranges(map, view), is_tls, out),
+        "slots" => write_slots(&ranges(map, view), view, is_tls, out),
         "shards" => write_shards(map, view, is_tls, out),
         "info" => text(out, &info(map, view)),
         "nodes" => text(out, &nodes(map, view, is_tls)),
@@ -218,13 +218,16 @@ fn split_address(address: &str) -> (&str, u16) {
     (host.trim_start_matches('[').trim_end_matches(']'), port.parse().unwrap_or(0))
 }
 
-fn write_slots(ranges: &[Range<'_>], is_tls: bool, out: &mut ReplyWriter<'_>) {
+fn write_slots(ranges: &[Range<'_>], view: &Announced<'_>, is_tls: bool, out: &mut ReplyWriter<'_>) {
     out.array(ranges.len());
     for range in ranges {
-        out.array(2 + range.replicas.nodes.len());
+        // As in Redis, a failed replica is left out, but a range always has its master.
+        let mut all = range.replicas.nodes.iter();
+        let nodes: Vec<_> = all.next().into_iter().chain(all.filter(|node| !view.has_failed(node))).collect();
+        out.array(2 + nodes.len());
         out.integer(i64::from(range.first_slot));
         out.integer(i64::from(range.last_slot));
-        for node in &range.replicas.nodes {
+        for node in nodes {
             let (ip, port) = split_address(node.address(is_tls));
             out.array(4);
             out.bulk(ip.as_bytes());
@@ -284,7 +287,8 @@ fn write_shards(map: &ClusterMap, view: &Announced<'_>, is_tls: bool, out: &mut 
             out.bulk(b"replication-offset");
             out.integer(0);
             out.bulk(b"health");
-            out.bulk(if i > 0 || replicas.has_leader { b"online" } else { b"fail" });
+            let is_online = if i == 0 { replicas.has_leader } else { !view.has_failed(node) };
+            out.bulk(if is_online { b"online" } else { b"fail" });
         }
     }
 }
@@ -336,8 +340,9 @@ fn node_line(node: &MapNode, epoch: u64, ranges: &[Range<'_>], view: &Announced<
     let master = master_of(node, ranges, view);
     let (ip, port) = split_address(node.address(is_tls));
     let (_, peer_port) = split_address(&node.peer);
+    let (failure, link) = if view.has_failed(node) { (",fail", "disconnected") } else { ("", "connected") };
     let mut line = format!(
-        "{} {ip}:{port}@{peer_port} {}{} {} 0 0 {} connected",
+        "{} {ip}:{port}@{peer_port} {}{}{failure} {} 0 0 {} {link}",
         redis_id(&node.id),
         if view.my_node() == Some(&node.id) { "myself," } else { "" },
         if master.is_some() { "slave" } else { "master" },
@@ -387,9 +392,10 @@ fn write_replicas(
     Ok(())
 }
 
-/// CLUSTER LINKS: reports one connection to and one from every other node. A proxy reports none.
+/// CLUSTER LINKS: reports one connection to and one from every other node that has not failed. A proxy reports none.
 fn write_links(map: &ClusterMap, view: &Announced<'_>, out: &mut ReplyWriter<'_>) {
-    let is_other = |node: &&MapNode| view.my_node().is_some_and(|me| *me != node.id);
+    let is_other =
+        |node: &&MapNode| view.my_node().is_some_and(|me| *me != node.id) && !view.has_failed(node);
     let others: Vec<_> = map.nodes.iter().filter(is_other).collect();
     out.array(others.len() * 2);
     for node in others {

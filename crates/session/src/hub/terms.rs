@@ -86,6 +86,11 @@ impl Hub {
         (feed.is_open && feeds.waiting.is_empty()).then_some((feed.link, feed.leader_term))
     }
 
+    /// The link of the last term that the hub has followed, even if that is over.
+    pub(super) fn followed_link(&self, partition: u16) -> Option<LinkId> {
+        Some(self.term_feeds.get(usize::from(partition))?.followed.as_ref()?.link)
+    }
+
     /// Applies an event of the followed term, buffers one of a later term, and drops one of a past term.
     pub(super) fn route_event(&mut self, link: LinkId, event: &HubEvent<'_>, clients: &mut impl HubClients) {
         let Some(partition) = event.partition() else { return };
@@ -225,6 +230,7 @@ impl Hub {
             let had_messages = |subscribed: &SubscribedName| {
                 !subscribed.is_everywhere() || serves_channels && !subscribed.has_only_events
             };
+            let last_link = last.as_ref().map(|last| last.link);
             if last.is_some_and(|last| last.is_open) {
                 self.term_ended(partition);
             }
@@ -238,6 +244,7 @@ impl Hub {
             );
             let events = core::mem::take(&mut next.events);
             self.term_feeds[usize::from(partition)].followed = Some(next);
+            self.follow_primaries(partition, last_link, clients);
             // Skip this for a term that is already closed or superseded: nothing can be sent to it.
             if self.leader(partition).is_some() {
                 self.term_started(partition, clients);

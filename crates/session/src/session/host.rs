@@ -23,6 +23,10 @@ pub trait Host {
     fn leader_of(&self, partition: PartitionId) -> Option<&NodeId>;
     /// The node whose client port this is; `None` for a proxy.
     fn my_node(&self) -> Option<&NodeId>;
+    /// The nodes that do not answer this one, or are stopping.
+    fn failed_nodes(&self) -> std::collections::BTreeSet<NodeId> {
+        Default::default()
+    }
     /// Whether the setting `atomic-multikey` is on. A host that serves many such commands should keep the answer at hand.
     fn is_multikey_atomic(&self) -> bool {
         self.map().is_some_and(|map| map.setting_is_on(settings::ATOMIC_MULTIKEY))

@@ -11,6 +11,12 @@ use ringfort_resp::{Command, CommandSpec, Scope, parse_moved};
 use ringfort_ring::{ImpliedTags, Slot};
 
 impl Session {
+    /// Whether the client has been shown the cluster's slots since the last call.
+    #[inline]
+    pub fn take_slots_shown(&mut self) -> bool {
+        core::mem::take(&mut self.connection.has_shown_slots)
+    }
+
     /// The slot that a client of a node's own port has computed for `key`, if the key has an implied tag.
     #[inline(always)]
     pub(crate) fn ask_slot_of_key(&self, key: &[u8]) -> Option<Slot> {

@@ -46,7 +46,7 @@ pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) 
         };
         let calls = reads.into_iter().map(|(partition, read)| (hold_in(partition), read)).collect();
         let replies = context.call_all(calls, Effect::Discard).await?;
-        let next = replies.iter().enumerate().find_map(|(part, reply)| scan.answer(part, Some(reply)));
+        let next = replies.iter().enumerate().find_map(|(part, reply)| scan.answer(part, reply));
         step = next.ok_or_else(Stop::malformed)?;
     }
 }

@@ -7,6 +7,7 @@
 use super::HubService;
 use super::topics::Subscription;
 use crate::worker::ports::PortTable;
+use ringfort_resp::level;
 use ringfort_store::{Change, Event, EventClass, MODULE_CLASS};
 use ringfort_wire::hub::{HubEvent, Topic};
 use ringfort_wire::settings::EventLetters;
@@ -136,6 +137,8 @@ impl HubService {
     ) {
         let KeyspaceEvents { letters, channel, found, ids, .. } = &mut self.events;
         let (index, key, name) = (change.index, &change.key[..], name.as_bytes());
+        // The hub of another node drops the events that its clients are not to get. An older one would deliver them all.
+        let is_for_all = ports.map.as_ref().is_some_and(|map| map.feature_level >= level::FOLLOWER_EVENTS);
         let forms = [(b'K', "keyspace", key, name), (b'E', "keyevent", name, key)];
         for (number, (letter, family, tail, payload)) in (first..).zip(forms) {
             if !letters.has(letter) {
@@ -145,7 +148,7 @@ impl HubService {
             write!(channel, "__{family}@{}__:", change.database).expect("a Vec takes every write");
             channel.extend_from_slice(tail);
             self.topics.find(Topic::Channel, channel, found);
-            found.retain(|(hub_key, _)| self.hubs.receives_key_events(*hub_key));
+            found.retain(|(hub_key, _)| is_for_all || self.hubs.receives_key_events(*hub_key));
             for of_one in found.chunk_by(|a, b| a.0 == b.0) {
                 ids.clear();
                 ids.extend(of_one.iter().map(|(_, id)| id.to_le_bytes()));

@@ -4,6 +4,7 @@ use super::PortTable;
 use crate::clock::Now;
 use crate::shard::Origin;
 use crate::worker::exchange::Item;
+use crate::worker::primaries::ClientSlots;
 use ringfort_proxy::gather::Gather;
 use ringfort_resp::ErrorClass;
 use ringfort_ring::{NodeId, Slot};
@@ -19,6 +20,9 @@ const NO_LEADER: &str = "CLUSTERDOWN The partition has no leader now; the comman
 pub(in crate::worker) const LOADING: &str = "LOADING Ringfort is starting: a partition replays its log";
 const UNKNOWN: &str = "ERR outcome unknown: the leader stepped down while the write was in its log";
 const BUSY: &str = "TRYAGAIN Too much is queued for the partition; the command was not executed";
+/// No TRYAGAIN, after which a client library would ask only this port again, and get OK.
+pub(in crate::worker) const PARTITION_MISSED: &[u8] =
+    b"-ERR a partition has changed its leader and was left out; repeat the command on all primaries\r\n";
 
 /// The reply to KEYS or SCAN when the memory of all clients has no room for its parts.
 const NO_MEMORY_FOR_PARTS: &[u8] =
@@ -44,6 +48,7 @@ pub(in crate::worker) struct Client {
     pub(in crate::worker) port_of: Option<u16>,
     /// The [worker that the client sees as a node](crate::worker::shared::View::lone_worker), as of its last hub operation.
     pub(in crate::worker) lone_worker: Option<u16>,
+    pub(in crate::worker) slots: ClientSlots,
 }
 
 impl Client {

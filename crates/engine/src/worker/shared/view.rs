@@ -132,6 +132,11 @@ impl Host for View {
         Some(&self.shared.node)
     }
 
+    fn failed_nodes(&self) -> std::collections::BTreeSet<NodeId> {
+        // Only the links to a node that has never joined tell that it does not run.
+        &self.shared.unreached.all() | &self.shared.absent_peers.lock()
+    }
+
     fn facts(&self) -> ProcessInfo {
         let mut statuses = self.shared.statuses();
         statuses.retain(|status| self.serves(status.id));

@@ -12,6 +12,8 @@ pub(super) struct Announced<'a> {
     pub(super) map: Cow<'a, ClusterMap>,
     /// The known leader of each partition.
     leaders: Vec<Option<NodeId>>,
+    /// The peer addresses of the nodes that have failed. A node's workers share its address.
+    failed: Vec<&'a str>,
     /// The node or worker whose port the client connected to.
     me: Option<NodeId>,
     /// The node that the client connected to, if `map` lists its workers instead of it.
@@ -62,7 +64,11 @@ impl<'a> Announced<'a> {
             (worker < ports.workers).then(|| worker_id(node, worker))
         });
         let me = my_worker.or_else(|| host.my_node().cloned());
+        let mut failed = host.failed_nodes();
+        // A node that still leads is only cut off from this one.
+        failed.retain(|node| real.partitions.iter().all(|p| host.leader_of(p) != Some(node)));
         Self {
+            failed: failed.iter().filter_map(|id| Some(real.node(id)?.peer.as_str())).collect(),
             leaders: shown.map(|p| Some(owner(host.leader_of(p)?, p))).collect(),
             whole: me.as_ref().filter(|me| map.node(me).is_none()).and_then(|me| real.node(me)),
             me,
@@ -86,12 +92,17 @@ impl<'a> Announced<'a> {
             *node = MapNode { id: id.clone(), client, tls_client, peer: String::new(), ..node.clone() };
         }
         let leaders = real.partitions.iter().map(|p| is_led(p).then(|| id.clone())).collect();
-        Self { map: Cow::Owned(map), leaders, me: Some(id), whole: None }
+        Self { map: Cow::Owned(map), leaders, failed: Vec::new(), me: Some(id), whole: None }
     }
 
     /// Like [`Host::leader_of`], but may return a worker's id.
     pub(super) fn leader_of(&self, partition: PartitionId) -> Option<&NodeId> {
         self.leaders.get(usize::from(partition.0))?.as_ref()
+    }
+
+    /// Whether a node, or the node of a worker, cannot be reached.
+    pub(super) fn has_failed(&self, node: &MapNode) -> bool {
+        self.failed.contains(&node.peer.as_str())
     }
 
     /// Like [`Host::my_node`], but may return a worker's or a proxy's id.

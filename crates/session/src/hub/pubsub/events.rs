@@ -1,10 +1,12 @@
 //! Delivers each keyspace event once, although a new leader may repeat its predecessor's last events.
 //!
-//! A node's hub gets no events from other nodes, but learns how far those have sent theirs. A cluster client, which
-//! subscribes at every node, therefore also gets each event once.
+//! A cluster port reports the events of the partitions that its node leads, so a client that subscribes at every primary
+//! also gets each event once. If the node leads nothing, it reports all events, like a replica of Redis. Its subscribers are
+//! disconnected when it changes between these two roles, and when it loses a partition to a node that was no primary.
 
 use super::subscribed_names::EVERYWHERE;
 use crate::hub::{Hub, HubClients};
+use crate::link::LinkId;
 use ringfort_ring::PartitionCount;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::hub::{HubEvent, HubRequest, ONE_PUBLISH_PARTITION};
@@ -16,6 +18,10 @@ pub(in crate::hub) struct Events {
     letters: EventLetters,
     /// By partition, the log index and event number before which all events have been sent.
     next: Vec<(u64, u64)>,
+    /// Under `sharded = false`, the partition with the keys. Only its leader is a primary.
+    only_partition: Option<u16>,
+    /// Whether this is the hub of a node that leads something. It then drops the events of other nodes.
+    is_primary: bool,
 }
 
 impl Events {
@@ -44,9 +50,47 @@ impl Hub {
     pub(in crate::hub) fn follow_letters(&mut self, map: &ClusterMap) {
         let letters = EventLetters::of(map);
         self.events.epoch = map.epoch;
+        self.events.only_partition = map.implied_tags().shared_slot().map(|slot| map.partitions.of(slot).0);
         if core::mem::replace(&mut self.events.letters, letters) != letters {
             self.links.spread(EVERYWHERE, &self.notification());
         }
+    }
+
+    /// Disconnects the subscribers of a node's port that would now miss events. The hub has just begun to follow another term
+    /// of `partition`, after one on the link `before`.
+    pub(in crate::hub) fn follow_primaries(
+        &mut self,
+        partition: u16,
+        before: Option<LinkId>,
+        clients: &mut impl HubClients,
+    ) {
+        let shown = self.events.only_partition.map_or_else(|| self.all_partitions(), |only| only..only + 1);
+        let Some(link) =
+            self.followed_link(partition).filter(|_| self.home.is_some() && shown.contains(&partition))
+        else {
+            return;
+        };
+        let mut others =
+            shown.filter(|other| *other != partition).filter_map(|other| self.followed_link(other));
+        let is_primary = self.is_home(link) || others.clone().any(|other| self.is_home(other));
+        let has_left = before.is_some_and(|before| self.is_home(before)) && !self.is_home(link);
+        let has_new_primary = has_left && others.all(|other| other.node != link.node);
+        let has_changed_role = core::mem::replace(&mut self.events.is_primary, is_primary) != is_primary;
+        if (has_changed_role || has_new_primary) && self.events.letters.is_on() {
+            self.disconnect_subscribers_of_events(partition, clients);
+        }
+    }
+
+    fn is_home(&self, link: LinkId) -> bool {
+        self.links.node(link) == self.home.as_ref()
+    }
+
+    fn disconnect_subscribers_of_events(&mut self, partition: u16, clients: &mut impl HubClients) {
+        self.disconnect_subscribers(
+            partition,
+            |subscribed| subscribed.topic.may_receive_events(&subscribed.name),
+            clients,
+        );
     }
 
     pub(in crate::hub) fn take_event(&mut self, event: &HubEvent<'_>, clients: &mut impl HubClients) {
@@ -59,16 +103,16 @@ impl Hub {
             HubEvent::Event { partition, index, number, ids, channel, payload }
                 if advances((index, number.saturating_add(1))) =>
             {
-                self.deliver(partition, ids, channel, payload, clients);
+                if !self.events.is_primary
+                    || self.followed_link(partition).is_some_and(|link| self.is_home(link))
+                {
+                    self.deliver(partition, ids, channel, payload, clients);
+                }
             }
             HubEvent::Told { index, .. } => _ = advances((index.saturating_add(1), 0)),
             // Events up to this index were never sent, so their subscribers have a gap.
             HubEvent::Untold { partition, index } if advances((index.saturating_add(1), 0)) => {
-                self.disconnect_subscribers(
-                    partition,
-                    |subscribed| subscribed.topic.may_receive_events(&subscribed.name),
-                    clients,
-                );
+                self.disconnect_subscribers_of_events(partition, clients);
             }
             _ => {}
         }

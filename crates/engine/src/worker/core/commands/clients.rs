@@ -9,7 +9,7 @@ use crate::shard::{Access, Group, Origin, Ports as _, Submission};
 use crate::worker::core::Core;
 use crate::worker::deferred::{DeferredCommand, Destination};
 use crate::worker::exchange::Item;
-use crate::worker::ports::{Client, LOADING, worker_of};
+use crate::worker::ports::{Client, LOADING, PARTITION_MISSED, worker_of};
 use crate::worker::shared::View;
 use ringfort_proxy::gather::{Gather, Join};
 use ringfort_proxy::route::encode_random_key;
@@ -27,9 +27,6 @@ use ringfort_wire::{GroupId, MetaChange};
 
 /// Bytes of input waiting for the turn at which a client's socket is no longer read.
 const SCHEDULED_BYTES_MAX: usize = 64 << 10;
-/// No TRYAGAIN, after which a client library would ask only this port again, and get OK.
-const PARTITION_MISSED: &[u8] =
-    b"-ERR a partition has changed its leader and was left out; repeat the command on all primaries\r\n";
 
 impl Core {
     /// Registers a new client, and returns its id.
@@ -50,6 +47,7 @@ impl Core {
             is_pushed: false,
             port_of: is_own_port.then_some(worker),
             lone_worker: None,
+            slots: self.cx.shared.shown_slots.of_new_client(&address.peer, &self.cx.view),
         });
         if let Some(state) = self.cx.ports.clients.get_mut(client) {
             state.session.set_key(client);
@@ -134,11 +132,13 @@ impl Core {
                 && partition_scan != Some(command.ticket)
                 && let Some(scan) = scans::start(&command, &self.cx.view)
             {
-                let ticket = command.ticket;
+                let (ticket, is_first) = (command.ticket, command.args.get(1) == b"0");
                 if state.session.has_selected_partition() {
                     // After RINGFORT SELECT, SCAN is an ordinary read of one slot. Take it again as that.
                     state.session.put_back();
                     partition_scan = Some(ticket);
+                } else if let Some(error) = self.refusal_of_all_keys(client, !is_first) {
+                    self.cx.ports.client_reply(client, ticket, format!("-{error}\r\n").as_bytes());
                 } else {
                     self.start_scan(client, ticket, scan, now);
                 }
@@ -160,6 +160,7 @@ impl Core {
             }
             crossed_to = self.submit(client, accepted, now).or(crossed_to);
         }
+        self.record_shown_slots(client);
         if let Some(state) = self.cx.ports.clients.get_mut(client) {
             if let Some((ticket, write)) = state.session.take_meta_request()
                 && !self.commands.meta_requests.begin(client, ticket, write)
@@ -182,6 +183,25 @@ impl Core {
             }
         }
         self.cx.ports.touched_clients.push(client);
+    }
+
+    /// Records the slots that a client has now, if it has just asked for them.
+    fn record_shown_slots(&mut self, client: u64) {
+        if let Some(state) = self.cx.ports.clients.get_mut(client)
+            && state.session.take_slots_shown()
+        {
+            self.cx.shared.shown_slots.record(&mut state.slots, &self.cx.view);
+        }
+    }
+
+    /// The error for a command on all keys of this port, if its reply would hide keys from the client.
+    pub(super) fn refusal_of_all_keys(&mut self, client: u64, is_within_scan: bool) -> Option<&'static str> {
+        if self.cx.shared.leaders.is_any_loading() {
+            return Some(LOADING);
+        }
+        self.record_shown_slots(client);
+        let state = self.cx.ports.clients.get_mut(client)?;
+        self.cx.shared.shown_slots.check(&mut state.slots, is_within_scan, &self.cx.view).err()
     }
 
     /// Holds a client's output until worker `owner` has run a turn, so that all replies leave in one write.
@@ -213,6 +233,12 @@ impl Core {
             // These commands leave out what this node does not lead. A FLUSHALL would miss keys that return after the replay.
             Target::Everywhere if self.cx.shared.leaders.is_any_loading() => {
                 self.cx.ports.client_reply(client, ticket, format!("-{LOADING}\r\n").as_bytes());
+            }
+            Target::Everywhere
+                if is_about_keys(spec.command)
+                    && let Some(error) = self.refusal_of_all_keys(client, false) =>
+            {
+                self.cx.ports.client_reply(client, ticket, format!("-{error}\r\n").as_bytes());
             }
             Target::Slot(slot) => {
                 let group = GroupId::of(partitions.of(slot));
@@ -250,9 +276,10 @@ impl Core {
             let node = self.cx.view.leader_of(partition).unwrap_or(&self.cx.options.node);
             self.cx.view.map()?.client_address(node, partition, is_tls)
         });
+        let is_primary = || self.cx.view.next_led(Slot(0)).is_some();
         match (command, address) {
-            (Command::SlotCount, _) => self.cx.ports.reply_bytes(origin, b":0\r\n"),
-            (Command::SlotKeys, _) => self.cx.ports.reply_bytes(origin, b"*0\r\n"),
+            (Command::SlotCount, _) if is_primary() => self.cx.ports.reply_bytes(origin, b":0\r\n"),
+            (Command::SlotKeys, _) if is_primary() => self.cx.ports.reply_bytes(origin, b"*0\r\n"),
             (_, Some(to)) => {
                 self.cx.ports.reply_bytes(origin, format!("-MOVED {} {to}\r\n", slot.0).as_bytes())
             }
@@ -349,16 +376,14 @@ impl Core {
         if splits != self.cx.splits || self.replicas.are_children_starting() {
             return self.execute_on_children(origin, splits, command, protocol, body, now);
         }
+        let is_led_elsewhere =
+            |partition| self.cx.view.leader_of(partition).is_some_and(|node| *node != self.cx.options.node);
         // The client's earlier commands may wait for an election that this node wins, and must not be overtaken.
-        let is_about_keys = matches!(
-            command,
-            Command::DbSize | Command::Keys | Command::RandomKey | Command::FlushAll | Command::FlushDb
-        );
         let may_lead = |g: &Group| {
             g.raft().is_leader()
                 || self.cx.ports.deferred.has(Destination { splits, group: g.id() })
                 // No other node answers for these keys, so the command waits for a leader, or fails.
-                || is_about_keys && g.id().partition().is_some_and(|partition| self.cx.view.leader_of(partition).is_none())
+                || is_about_keys(command) && !g.id().partition().is_some_and(is_led_elsewhere)
         };
         let led: Vec<(GroupId, bool)> = self
             .cx
@@ -380,9 +405,9 @@ impl Core {
         }
     }
 
-    /// The origin for one part of a command on all that this node leads. A read leaves out a partition that another node
-    /// takes over meanwhile. A write fails if the partition `was_led` here, because OK would hide that a FLUSHALL has
-    /// missed keys. A redirection would hide it too: it names one port, and the partitions may have gone to several.
+    /// The origin for one part of a command on all that this node leads. If another node takes the partition over meanwhile,
+    /// a command on keys fails, and so does any write if the partition `was_led` here: a reply would hide what it has missed.
+    /// A redirection would hide it too: it names one port, and the partitions may have gone to several.
     pub(super) fn part_of_led(
         &mut self,
         gather: Origin,
@@ -390,7 +415,7 @@ impl Core {
         protocol: Protocol,
         was_led: bool,
     ) -> Origin {
-        if was_led && command.spec().is_write {
+        if is_about_keys(command) || was_led && command.spec().is_write {
             return self.cx.ports.part_if_led(gather, PARTITION_MISSED.to_vec());
         }
         self.cx.ports.part_if_led(gather, Gather::empty(Join::everywhere(command, 0, true), protocol))
@@ -530,6 +555,14 @@ pub(super) enum Target {
     Slot(Slot),
     /// On every partition that the node leads.
     Everywhere,
+}
+
+/// Whether a command that is executed [everywhere](Target::Everywhere) reads or deletes keys.
+fn is_about_keys(command: Command) -> bool {
+    matches!(
+        command,
+        Command::DbSize | Command::Keys | Command::RandomKey | Command::FlushAll | Command::FlushDb
+    )
 }
 
 /// Encodes a command into `body`, replacing its contents, and returns where it is executed.

@@ -4,11 +4,9 @@ use crate::clock::Now;
 use crate::shard::Access;
 use crate::worker::core::Core;
 use crate::worker::deferred::Destination;
-use crate::worker::ports::{LOADING, count_part, is_not_led};
+use crate::worker::ports::{PARTITION_MISSED, count_part, is_not_led};
 use crate::worker::shared::View;
 use ringfort_proxy::scan::{Scan, ScanStep};
-use ringfort_resp::Cursor;
-use ringfort_ring::Slot;
 use ringfort_session::clients::HeldBytes;
 use ringfort_session::slab::Slab;
 use ringfort_session::{ClientCommand, Host as _, Ticket};
@@ -34,12 +32,6 @@ pub(crate) fn start(command: &ClientCommand<'_>, view: &View) -> Option<(Scan, S
     }))
 }
 
-/// The reply to SCAN of a partition that has no more keys up to its `last` slot.
-pub(super) fn empty_batch(last: Slot) -> Vec<u8> {
-    let cursor = Cursor::slot_start(last.0 + 1).number().to_string();
-    format!("*2\r\n${}\r\n{cursor}\r\n*0\r\n", cursor.len()).into_bytes()
-}
-
 impl Core {
     /// Starts the reads of a client's SCAN. Nothing more of the client is decoded until the call is answered.
     #[cold]
@@ -50,10 +42,6 @@ impl Core {
         (scan, step): (Scan, ScanStep),
         now: Now,
     ) {
-        // The scan leaves out what this node does not lead, so it would miss keys that return after the replay.
-        if self.cx.shared.leaders.is_any_loading() {
-            return self.cx.ports.client_reply(client, ticket, format!("-{LOADING}\r\n").as_bytes());
-        }
         let splits = self.cx.splits;
         let Some(state) = self.cx.ports.clients.get_mut(client) else { return };
         state.session.await_reply(ticket);
@@ -72,9 +60,12 @@ impl Core {
     pub(in crate::worker::core) fn continue_scans(&mut self, now: Now) {
         for (key, part, reply) in std::mem::take(&mut self.cx.ports.scan_replies) {
             let Some(state) = self.commands.scans.get_mut(key) else { continue };
-            // A scan is never redirected. It leaves out a partition that another node has taken over.
-            let reply =
-                (!is_not_led(&reply)).then(|| count_part(&mut state.held, self.cx.clients.all(), &reply));
+            // A scan is never redirected: the other node would go on through its own partitions.
+            let reply = if is_not_led(&reply) {
+                PARTITION_MISSED
+            } else {
+                count_part(&mut state.held, self.cx.clients.all(), &reply)
+            };
             if let Some(step) = state.scan.answer(part, reply) {
                 self.take_scan_step(key, step, now);
             }

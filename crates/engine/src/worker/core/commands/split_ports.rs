@@ -8,8 +8,8 @@
 //! - A command for a parent reaches the child through the parent's worker, behind those that wait there. Its client starts
 //!   nothing under the new count until it is answered. So the commands of one client and slot keep their order.
 
+use super::Commands;
 use super::leader_wait::awaits_leader;
-use super::{Commands, scans};
 use crate::clock::Now;
 use crate::shard::backup::is_backup_request;
 use crate::shard::machine::parse;
@@ -137,9 +137,7 @@ impl Core {
             }
             // The child stops at its own end, and the client continues from there.
             _ if command == Command::Scan => {
-                let slot = Slot(ScanArgs::parse(&args).ok()?.cursor?.slot());
-                let (_, last) = new.slots(new.of(slot));
-                Some((self.cx.ports.part_if_led(origin, scans::empty_batch(last)), slot))
+                Some((origin, Slot(ScanArgs::parse(&args).ok()?.cursor?.slot())))
             }
             _ => None,
         };

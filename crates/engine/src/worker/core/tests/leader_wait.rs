@@ -7,6 +7,9 @@ use ringfort_testing::slot_of;
 use ringfort_wire::MetaChange;
 use ringfort_wire::map::split::SplitStep;
 
+const MISSED: &str =
+    "-ERR a partition has changed its leader and was left out; repeat the command on all primaries";
+
 /// Three nodes that sync every write, and their roles in the partition of the key `k`.
 struct Transfer {
     cluster: Cluster,
@@ -108,7 +111,7 @@ fn commands_wait_in_order_for_the_election_of_the_transferee() {
     t.end_stall();
     assert_eq!([t.output(early), t.output(writer)], ["+OK +QUEUED *1 :0", ":1 :2 +OK $-1"]);
     let redirection = t.call(t.old, "GET k", &[]);
-    assert_eq!(t.output(counter), format!("{redirection} :0"));
+    assert_eq!(t.output(counter), format!("{redirection} {MISSED}"));
 }
 
 #[test]
@@ -147,7 +150,7 @@ fn no_command_waits_long_for_a_leader_that_does_not_come() {
 }
 
 #[test]
-fn a_scan_and_a_count_leave_out_the_children_that_another_node_leads() {
+fn no_command_on_all_keys_leaves_out_the_children_that_another_node_leads() {
     let mut t = Transfer::new();
     assert_eq!(t.call(t.old, "INCR k", &[]), ":1");
     t.start();
@@ -174,10 +177,11 @@ fn a_scan_and_a_count_leave_out_the_children_that_another_node_leads() {
     let late_scanner = send_unpaused(&mut t, "SCAN 0");
     t.cluster.nodes.iter().for_each(|node| node.cx.shared.set_kept(node.cx.shared.epoch()));
     t.run(100, &[]);
-    assert_eq!(t.output(counter), ":0");
-    for reply in [t.output(scanner), t.output(late_scanner)] {
-        assert!(reply.starts_with("*2 ") && reply.ends_with(" *0"), "{reply}");
+    for reply in [t.output(counter), t.output(scanner)] {
+        assert_eq!(reply, MISSED);
     }
+    let reply = t.output(late_scanner);
+    assert!(reply.starts_with("*2 ") && reply.ends_with(" *0"), "{reply}");
     // The key is left, so OK would be false. So might be the OK of the one port that a redirection names.
-    assert!(t.output(flusher).starts_with("-ERR a partition has changed its leader"));
+    assert_eq!(t.output(flusher), MISSED);
 }
