@@ -4,7 +4,9 @@
 //! - An [`Endpoint`] has its own login and TLS instead, for a tool whose servers may differ in them.
 //! - [`Transport`] is a blocking connection, with or without TLS.
 //! - [`terminal`] escapes what a tool prints of a server.
+//! - [`duration`] parses the flags that take one.
 
+pub mod duration;
 mod endpoint;
 mod login;
 mod target;
