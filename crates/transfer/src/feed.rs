@@ -86,7 +86,8 @@ pub struct Args {
     #[arg(long)]
     pub cut_over: bool,
     /// How long --cut-over waits for the replicas to catch up, while clients go on
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, requires = "cut_over")]
+    #[arg(long, value_name = "TIME", default_value = "30s", requires = "cut_over")]
+    #[arg(value_parser = ringfort_client::duration::seconds::<u16>)]
     timeout: u16,
     /// PEM file with the certificate; with it, readers must use TLS [default: that of [tls], if the cluster has only TLS]
     #[arg(long, value_name = "FILE", requires = "listen_key", help_heading = "TLS for readers")]

@@ -15,9 +15,9 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{Parser, Subcommand};
+use ringfort_client::duration::parse as duration;
 use ringfort_client::terminal::{escape, escape_json};
 use ringfort_client::{install_targets, is_url};
 use serde::Serialize;
@@ -75,15 +75,6 @@ impl Command {
     }
 }
 
-/// Parses a duration such as `30s`, `500ms`, `2m` or `1h`. A bare number means seconds.
-fn duration(text: &str) -> Result<Duration, String> {
-    let duration = match text.parse() {
-        Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
-        Err(_) => text.parse::<jiff::SignedDuration>().and_then(Duration::try_from).ok(),
-    };
-    duration.ok_or_else(|| "expected a number with ms, s, m or h, such as 30s".to_owned())
-}
-
 /// Checks that `text` has the form `host:port`. A URL is checked later, because clap would print its password.
 fn address(text: &str) -> Result<String, String> {
     match text.rsplit_once(':') {
@@ -132,17 +123,5 @@ mod tests {
     fn the_command_line_is_consistent() {
         use clap::CommandFactory as _;
         Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn durations_have_units() {
-        assert_eq!(duration("1.5s"), Ok(Duration::from_millis(1500)));
-        assert_eq!(duration("20ms"), Ok(Duration::from_millis(20)));
-        assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
-        assert_eq!(duration("1h30m"), Ok(Duration::from_secs(5400)));
-        assert_eq!(duration("3"), Ok(Duration::from_secs(3)));
-        for bad in ["", "s", "1d", "1..2s", "-1s", "1e300h"] {
-            assert!(duration(bad).is_err(), "{bad}");
-        }
     }
 }

@@ -44,7 +44,7 @@ pub(in crate::cli) struct Args {
     #[arg(long, value_name = "NODE")]
     from: Option<String>,
     /// Longest wait for a drain, or for a node to come back and catch up
-    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = ringfort_client::duration::seconds::<u32>)]
     timeout: u32,
     #[command(flatten)]
     target: Target,
