@@ -20,7 +20,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ringfort_client::Url;
+use ringfort_client::{Url, duration};
 use ringfort_toolkit::access::find::{self, Target};
 use ringfort_toolkit::terminal::progress::{self, Progress, Stdout};
 use ringfort_wire::ClusterMap;
@@ -62,8 +62,8 @@ pub struct Args {
     /// Read at most N keys per second
     #[arg(long, value_name = "N")]
     rate: Option<NonZeroU32>,
-    /// Seconds for which a difference must last; raise it if one side lags further behind
-    #[arg(long, value_name = "SECONDS", default_value_t = 3)]
+    /// How long a difference must last; raise it if one side lags further behind
+    #[arg(long, value_name = "TIME", default_value = "3s", value_parser = duration::seconds::<u16>)]
     wait: u16,
     /// Compare the other side's database FROM with the cluster's database TO; may be repeated
     #[arg(long = "database", value_name = "FROM:TO")]
@@ -95,11 +95,10 @@ fn compare(args: &mut Args) -> anyhow::Result<ExitCode> {
         urls.push(Url::parse(url)?);
     }
     let mut source = Source::new(&urls, &args.source_tls)?;
-    let name = if source.is_pool() { "the pool".to_owned() } else { source.first.address.clone() };
     let progress = Progress::new(args.progress, Stdout::Text);
     let mut cluster = Side::of_cluster(&args.target)?;
-    source.discover(&progress)?;
-    configured.check_database(&source)?;
+    configured.discover(&mut source, &progress)?;
+    let name = if source.is_pool() { "the pool".to_owned() } else { source.first.address.clone() };
     let mut other = side_of(&source, &name)?;
     let first_maps = [other.fetch_map()?, cluster.fetch_map()?];
     if let [Some(theirs), Some(ours)] = &first_maps
@@ -155,7 +154,7 @@ fn check_no_recovery(sides: &mut [Side<'_>], first_maps: &[Option<ClusterMap>]) 
 }
 
 /// The side of a source that has been discovered.
-fn side_of<'a>(source: &'a Source, name: &str) -> anyhow::Result<Side<'a>> {
+pub(crate) fn side_of<'a>(source: &'a Source, name: &str) -> anyhow::Result<Side<'a>> {
     anyhow::ensure!(
         !source.is_feed(),
         "{name} is a feed, which answers no reads: name a proxy or a node of its cluster"
@@ -168,7 +167,7 @@ fn side_of<'a>(source: &'a Source, name: &str) -> anyhow::Result<Side<'a>> {
     let access = &source.first.access;
     match map {
         Some(map) => Side::of_nodes(name, map, access.is_tls(), Box::new(|address| access.connect(address))),
-        None => Ok(Side::of_primaries(name, source.primaries.clone(), Access::connect)),
+        None => Ok(Side::of_primaries(name, source.primaries.clone(), source.routing(), Access::connect)),
     }
 }
 

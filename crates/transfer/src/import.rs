@@ -44,8 +44,10 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use ringfort_client::duration;
 use ringfort_toolkit::access::find::Target;
-use ringfort_toolkit::terminal::progress::{self, Progress, Stdout, Total};
+use ringfort_toolkit::status::fetch_status;
+use ringfort_toolkit::terminal::progress::{self, Progress, Stdout};
 use ringfort_wire::ClusterMap;
 
 use super::load::{self, Expired, Input, Loader, Scope};
@@ -53,7 +55,7 @@ pub(crate) use access::{Access, TlsFlags};
 pub(crate) use inspect::{Unavailable, databases, refusal, text_of, try_info};
 pub(crate) use live::uptime;
 use pool::Pool;
-pub(crate) use pool::PoolFlags;
+pub(crate) use pool::{PoolFlags, Routing};
 pub(crate) use registry::Registry;
 pub(crate) use scan::is_ringfort;
 pub(crate) use server::has_sentinel;
@@ -88,7 +90,7 @@ pub struct Args {
     /// An RDB file, - for stdin, or redis://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE]; rediss:// uses TLS
     #[arg(value_name = "SOURCE", required = true, conflicts_with = "twemproxy")]
     sources: Vec<OsString>,
-    /// Only read the source, and print what it holds, what would stop an import, and how its settings differ; needs no cluster
+    /// Change nothing: print what the source holds and how its settings differ, and fail if the import would be refused
     #[arg(long)]
     check: bool,
     /// Copy once by SCAN and DUMP, for a server that refuses PSYNC; stop its writers first
@@ -96,8 +98,9 @@ pub struct Args {
     scan: bool,
     #[command(flatten)]
     load: load::Options,
-    /// Seconds for which the source's writes stay paused after the cut-over
-    #[arg(long, value_name = "SECONDS", default_value_t = 600, conflicts_with_all = ["check", "scan"])]
+    /// How long the source's writes stay paused after the cut-over
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = duration::seconds::<u32>)]
+    #[arg(conflicts_with = "scan")]
     hold: u32,
     /// Never pause the source: stop its writers yourself, and the cut-over follows a second without a write
     #[arg(long, conflicts_with = "scan")]
@@ -127,6 +130,7 @@ pub struct Args {
 /// Runs `ringfort import`.
 pub fn run(mut args: Args) -> anyhow::Result<()> {
     let progress = Progress::new(args.progress, Stdout::Text);
+    args.load.is_check = args.check;
     let (mut urls, configured) = args.pool.read_file(&mut args.load.databases)?;
     for named in args.sources.clone() {
         match url::parse(&named)? {
@@ -153,41 +157,35 @@ pub fn run(mut args: Args) -> anyhow::Result<()> {
         source.primaries[0].modules = saved.modules;
         return live::run(&args, &source, state.as_ref(), &progress);
     }
-    source.discover(&progress)?;
-    configured.check_database(&source)?;
+    configured.discover(&mut source, &progress)?;
     if !args.scan {
         source.learn_modules()?;
     }
     warn_of_other_databases(&source, &args, &progress);
     if args.check {
-        match predict::commands(&source, &args) {
-            Ok(warnings) => warnings.iter().for_each(|warning| progress.warn(warning)),
-            // The commands of the source's clients matter only to a live import.
-            Err(error) if args.scan => progress.warn(&format!("{error:#}; --scan works without that")),
-            Err(error) => anyhow::bail!("{error:#}; --check --scan checks only the data"),
-        }
-        if !args.scan {
-            predict::cut_over(&source, &args).iter().for_each(|warning| progress.warn(warning));
-        }
-        differences::examine(&source, &args, &progress)?;
-        let files =
-            if args.scan { scan::copy(&source, &progress) } else { receive::copy(&source, &progress) };
-        let mut files = files?;
-        let examined = examine_pool(&source, &args, &mut files, &progress);
-        progress.phase("checking", Total::Unknown);
-        return load::check_files(files, &args.load, &progress).and(examined);
+        predict::report(&source, &args, &progress)?;
     }
     args.load.of_server = Some(differences::examine(&source, &args, &progress)?);
+    if !args.scan {
+        source.check_followable()?;
+    }
+    let copy = || {
+        let mut files =
+            if args.scan { scan::copy(&source, &progress) } else { receive::copy(&source, &progress) }?;
+        examine_pool(&source, &args, &mut files, &progress).map(|()| files)
+    };
+    if lacks_cluster(&args, &progress) {
+        return load::check_files(copy()?, &args.load, &progress, |_| Ok(()));
+    }
     if args.scan {
         let loader = Loader::connect(&args.target, &args.load, &progress, None)?;
         loader.announce(&loader.filter()?.databases(&source.databases()?), Scope::Written)?;
-        return loader.load_all(Scope::Written, || {
-            let mut files = scan::copy(&source, &progress)?;
-            examine_pool(&source, &args, &mut files, &progress).map(|()| files)
-        });
+        return loader.load_all(Scope::Written, copy);
     }
-    source.check_followable()?;
     check_feed(&source, &args)?;
+    if args.check {
+        return live::check(&args, &source, &progress);
+    }
     if let Some(state) = &state {
         anyhow::ensure!(
             !source.is_cluster(),
@@ -210,13 +208,23 @@ fn import_file(mut args: Args, path: &Path, progress: &Progress) -> anyhow::Resu
     anyhow::ensure!(!args.scan, "--scan needs the URL of a running server");
     anyhow::ensure!(args.state.is_none(), "--state needs the URL of a running server");
     args.load.consent = args.load.consent.reading(path);
-    match args.check {
+    match lacks_cluster(&args, progress) {
         true => load::check_file(path, &args.load, progress),
         false => load::load_file(path, &args.target, &args.load, Scope::Written, progress),
     }
 }
 
-/// If the source is a pool, refuses or drops the keys that are in several of its `files`.
+/// Whether this is a check that must do without a cluster, because none is named and the default one does not answer.
+fn lacks_cluster(args: &Args, progress: &Progress) -> bool {
+    let Target { config, at, .. } = &args.target;
+    let lacks = args.check && config.is_none() && at.is_none() && fetch_status(&args.target).is_err();
+    if lacks {
+        progress.warn("only the source is checked: name the cluster by --config or --at to check its keys and memory too");
+    }
+    lacks
+}
+
+/// If the source is a pool, leaves out the stranded keys of its `files`, and refuses or drops those that are in several.
 fn examine_pool(
     source: &Source,
     args: &Args,

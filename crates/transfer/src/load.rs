@@ -99,6 +99,9 @@ pub struct Options {
     /// Also give the cluster the source's users, with their passwords; other users stay
     #[arg(long, conflicts_with = "check")]
     pub users: bool,
+    /// Whether the load ends before its first change, for `import --check`.
+    #[arg(skip)]
+    pub is_check: bool,
     /// Whether the keys, function libraries and users that exist stay as they are. It needs `merge`.
     #[arg(skip)]
     pub is_missing_only: bool,
@@ -248,14 +251,32 @@ pub fn load_file(
 pub fn check_file(path: &Path, options: &Options, progress: &Progress) -> anyhow::Result<()> {
     let source = input::open(path)?;
     progress.phase("checking", source.total());
-    check_files(vec![source.file.into()], options, progress)
+    let survey = survey_files(&[source.file.into()], options, progress)?;
+    survey.setup.report(progress);
+    progress.finish(&survey.report(), survey.json());
+    survey.refuse_unsupported(options)
 }
 
-/// Like [`check_file`], for open files that hold different keys. Their bytes are added to the current phase.
+/// Like [`check_file`], for files that hold different keys and can be read again by `check_cluster`.
 ///
 /// # Errors
-/// No cluster would accept the files with these options.
-pub(crate) fn check_files(files: Vec<Input>, options: &Options, progress: &Progress) -> anyhow::Result<()> {
+/// No cluster would accept the files with these options, or `check_cluster` fails.
+pub(crate) fn check_files(
+    mut files: Vec<Input>,
+    options: &Options,
+    progress: &Progress,
+    check_cluster: impl FnOnce(&mut [Input]) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    progress.phase("checking", Total::Unknown);
+    files.iter_mut().try_for_each(|input| input.file.rewind())?;
+    let survey = survey_files(&files, options, progress)?;
+    let verdict = survey.refuse_unsupported(options).and_then(|()| check_cluster(&mut files));
+    progress.finish(&survey.report(), survey.json());
+    verdict
+}
+
+/// Measures `files` without a cluster, and lists all their unsupported values.
+fn survey_files(files: &[Input], options: &Options, progress: &Progress) -> anyhow::Result<Survey> {
     // Only the sum of the sizes is shown, so any number of partitions will do.
     let partitions = PartitionCount::try_from(16)?;
     let mut survey =
@@ -263,9 +284,7 @@ pub(crate) fn check_files(files: Vec<Input>, options: &Options, progress: &Progr
     let mut filter = Filter::new(options, Expired::Skip)?;
     files.iter().try_for_each(|file| survey.add(file, &mut filter, progress))?;
     survey.warn_of_mappings(options, progress);
-    survey.setup.report(progress);
-    progress.finish(&survey.report(), survey.json());
-    survey.refuse_unsupported(options)
+    Ok(survey)
 }
 
 impl<'a> Loader<'a> {
@@ -320,6 +339,11 @@ impl<'a> Loader<'a> {
     ) -> anyhow::Result<()> {
         let started_us = SystemClock.now().boot_us;
         let (mut files, progress) = (receive()?, self.progress);
+        if self.options.is_check {
+            return check_files(files, self.options, progress, |files| {
+                self.check_overwrite(&self.check(files, scope)?)
+            });
+        }
         let plan = self.check(&mut files, scope).map_err(unchanged)?;
         if self.options.is_missing_only {
             return self.load_missing(&plan, files, started_us);
@@ -361,10 +385,10 @@ impl<'a> Loader<'a> {
         let of_cluster =
             (scope == Scope::Cluster).then(|| self.check_keys(&(0..DATABASES).collect())).transpose()?;
         let partitions = of_cluster.as_ref().map_or_else(|| self.leaders.partitions(), |it| it.partitions);
-        let mut survey = self.survey(
-            files,
-            Survey::new(Sizes::bounded(partitions, self.implied_tags()), survey::LISTED_MAX),
-        )?;
+        let mut survey = Survey::new(Sizes::bounded(partitions, self.implied_tags()), survey::LISTED_MAX);
+        // `check_files` has printed the warnings already.
+        survey.is_silent = self.options.is_check;
+        survey = self.survey(files, survey)?;
         survey.warn_of_mappings(self.options, self.progress);
         survey.refuse_unsupported(self.options)?;
         anyhow::ensure!(

@@ -10,6 +10,7 @@ mod several;
 mod sources;
 mod state;
 mod transactions;
+mod twemproxy;
 
 use rustix::process::Signal;
 
@@ -18,6 +19,7 @@ use crate::support::cluster::{Cluster, Options, START};
 use crate::support::contents::contents;
 use crate::support::process::Process;
 use crate::support::redis::Redis;
+use crate::support::tool::exits_with;
 use crate::support::wait::{equals, eventually};
 
 const PASSWORD: &str = "pass@word";
@@ -190,6 +192,26 @@ fn a_server_that_refuses_psync_is_scanned() {
     pair.write("CONFIG SET requirepass other");
     pair.expect("import URL --scan", false, "it refuses the user and password");
     pair.expect("import dump.rdb URL", false, "name one file");
+}
+
+#[test]
+fn a_scan_of_a_cluster_port_leaves_out_no_database() {
+    let (source, target) = (Cluster::one_node(), Cluster::one_node());
+    let mut client = source.client();
+    assert_eq!(
+        client.call("SET a 1") + &client.call("SELECT 16") + &client.call("SET b 1"),
+        "+OK\r\n".repeat(3)
+    );
+    let port = source.addresses[0].client;
+    for (words, code, text) in [
+        (format!("{port}"), 1, "database 16 would be missing"),
+        (format!("{port} --check"), 1, "name a proxy"),
+        (format!("{port}/16"), 1, "name a proxy"),
+        (format!("{port}/0"), 0, "loaded 1 key"),
+        (format!("{} --merge", source.proxy_address), 0, "loaded 2 keys"),
+    ] {
+        exits_with(&mut target.tool(&format!("import --scan redis://{words}")), code, text).unwrap();
+    }
 }
 
 #[test]

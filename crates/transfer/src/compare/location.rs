@@ -1,4 +1,4 @@
-//! Finds the server that has a key. In a pool that takes a question to each server, and several may have it.
+//! Finds the server that has a key. In a pool without twemproxy that takes a question to each server, and several may have it.
 
 use ringfort_resp::reply::Value;
 use ringfort_ring::Slot;
@@ -17,7 +17,7 @@ pub(super) struct Location {
 /// # Errors
 /// A server of a pool fails, or refuses.
 pub(super) fn locate(side: &mut Side<'_>, database: u64, keys: &[&[u8]]) -> anyhow::Result<Vec<Location>> {
-    if !side.is_pool {
+    if !side.is_pool || side.routing.is_some() {
         let location = |key: &&[u8]| Location { slot: side.slot_of(database, key), duplicates: None };
         return Ok(keys.iter().map(location).collect());
     }

@@ -50,7 +50,9 @@ impl Scan {
         let reply = side.call(self.database, Request::new(self.slot(side).unwrap_or(server), &words))?;
         let (cursor, mut keys) =
             parse(&reply).ok_or_else(|| side.refusal("list the keys", "+scan", &reply))?;
-        if side.is_pool {
+        if side.routing.is_some() {
+            keys.retain(|key| side.slot_of(self.database, key) == server);
+        } else if side.is_pool {
             // A key that several servers have is listed only by the last of them to be scanned.
             let later = &self.servers[..self.servers.len() - 1];
             let mut found = servers_with(side, self.database, &keys, later)?.into_iter();

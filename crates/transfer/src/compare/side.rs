@@ -19,7 +19,7 @@ use ringfort_toolkit::access::find::{self, Target};
 use ringfort_wire::ClusterMap;
 
 use crate::import::core::Info;
-use crate::import::{Access, Primary, Unavailable, databases, refusal, text_of, try_info, uptime};
+use crate::import::{Access, Primary, Routing, Unavailable, databases, refusal, text_of, try_info, uptime};
 use crate::load::Slots;
 use crate::routes::{Pool, Routes, redirection};
 
@@ -53,6 +53,8 @@ pub(crate) struct Side<'a> {
     map: Option<ClusterMap>,
     /// Whether any server may have any key. The slot of a request is then the index of its server.
     pub(super) is_pool: bool,
+    /// For a pool behind twemproxy, the only server on which each key counts.
+    pub(super) routing: Option<&'a Routing>,
 }
 
 struct Connection {
@@ -105,6 +107,7 @@ impl<'a> Side<'a> {
             infos: BTreeMap::new(),
             map: None,
             is_pool: false,
+            routing: None,
         }
     }
 
@@ -112,6 +115,7 @@ impl<'a> Side<'a> {
     pub(crate) fn of_primaries(
         name: &str,
         primaries: Vec<Primary>,
+        routing: Option<&'a Routing>,
         connect: fn(&Access, &str) -> anyhow::Result<Client>,
     ) -> Self {
         let is_pool = primaries.len() > 1 && primaries[0].slots.0.is_none();
@@ -124,7 +128,7 @@ impl<'a> Side<'a> {
             let primary = primaries.iter().find(|primary| primary.address == address);
             connect(&primary.context("it is no server of the source")?.access, address)
         };
-        Self { is_pool, ..Self::of_servers(name, servers, Box::new(connect)) }
+        Self { is_pool, routing, ..Self::of_servers(name, servers, Box::new(connect)) }
     }
 
     /// The cluster ports of the nodes in `map`.
@@ -237,11 +241,12 @@ impl<'a> Side<'a> {
         &self.routes.addresses[self.routes.owners[usize::from(slot.0)]]
     }
 
-    /// The slot by which a key is routed, unless this is a pool.
+    /// The slot by which a key is routed, unless this is a pool without twemproxy.
     pub(super) fn slot_of(&self, database: u64, key: &[u8]) -> Slot {
-        match &self.map {
-            Some(map) => map.implied_tags().slot_in(u8::try_from(database).unwrap_or(0), key),
-            None => ImpliedTags::NONE.slot_of(key),
+        match (&self.map, self.routing) {
+            (Some(map), _) => map.implied_tags().slot_in(u8::try_from(database).unwrap_or(0), key),
+            (None, Some(routing)) => Slot(routing.server_of(key) as u16),
+            (None, None) => ImpliedTags::NONE.slot_of(key),
         }
     }
 

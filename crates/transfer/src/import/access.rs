@@ -1,12 +1,15 @@
 //! How to reach the servers of a source: their login and TLS. Each server of a pool may have its own.
 
+use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ringfort_client::Url;
 use ringfort_client::terminal::escape;
 use ringfort_client::tls::{self, Connector};
+use ringfort_client::{Transport, Url};
+use ringfort_cluster::config::reason;
 use ringfort_resp::ErrorClass;
 use ringfort_toolkit::access::client::{Busy, Client, Limits};
 
@@ -81,24 +84,40 @@ impl Access {
     /// # Errors
     /// The server does not answer, or refuses the login.
     pub(crate) fn connect(&self, address: &str) -> anyhow::Result<Client> {
-        self.log_in(Client::open_host(address, self.tls.as_ref(), LIMITS)?, "")
+        self.log_in(self.open(address, LIMITS)?, "")
     }
 
     /// Like [`Access::connect`], for a server that has never answered. The error suggests TLS if that may be the cause.
     pub(super) fn connect_first(&self, address: &str) -> anyhow::Result<Client> {
         let advice = if self.is_tls() { "" } else { "; if the port has TLS, use rediss://" };
-        self.log_in(Client::open_host(address, self.tls.as_ref(), LIMITS)?, advice)
+        self.log_in(self.open(address, LIMITS)?, advice)
     }
 
     /// Like [`Access::connect`], but each call fails at once if the server is busy, and after seconds if it is silent.
     pub(super) fn connect_without_waiting(&self, address: &str) -> anyhow::Result<Client> {
-        let connection = Client::open_host(address, self.tls.as_ref(), SHORT_LIMITS)?;
+        let connection = self.open(address, SHORT_LIMITS)?;
         // A replica that loads or has lost its link may refuse PING, and can still be paused.
         if self.user.is_none() && self.password.is_none() {
             Ok(connection)
         } else {
             self.log_in(connection, "")
         }
+    }
+
+    /// Like [`Access::connect`], without the login.
+    pub(super) fn connect_anonymously(&self, address: &str) -> anyhow::Result<Client> {
+        self.open(address, LIMITS)
+    }
+
+    /// `address` is `HOST:PORT`, or the path of a Unix socket from twemproxy's file.
+    fn open(&self, address: &str, limits: Limits) -> anyhow::Result<Client> {
+        if !address.starts_with('/') {
+            return Client::open_host(address, self.tls.as_ref(), limits);
+        }
+        // A client only reads, writes and sets timeouts, which is the same for both kinds of socket.
+        let transport =
+            UnixStream::connect(address).map(|socket| Transport::Plain(OwnedFd::from(socket).into()));
+        transport.and_then(|it| Client::over(it, limits)).map_err(|error| anyhow::Error::msg(reason(&error)))
     }
 
     /// Logs in, and adds `advice` to the error if the connection fails.
@@ -118,7 +137,9 @@ impl Access {
                 anyhow::bail!("it needs a password: set {PASSWORD}")
             }
             (Some(error), 1) => anyhow::bail!("it answers: {}", escape(error)),
-            (Some(_), _) => anyhow::bail!("it refuses the user and password, or takes none"),
+            // A pool has one password, which some of its servers may not need.
+            (Some(_), 2) if connection.call(&["PING"]).is_ok() => Ok(connection),
+            (Some(_), _) => anyhow::bail!("it refuses the user and password"),
         }
     }
 }

@@ -25,7 +25,7 @@ use super::cluster::{RETRY_PAUSE, may_pass};
 use super::deletions::count_writes;
 use super::feed::{Feed, NeedsCopy, Stream};
 use super::live::{Live, MOMENT, uptime};
-use super::pool::Batch;
+use super::pool::{Batch, Visibility};
 use super::server::Server;
 use super::spool::is_damage;
 use crate::import::core::cut_over::Writes;
@@ -312,7 +312,12 @@ impl<'a> Applier<'a> {
                     format!("{} has patterns, which may match the keys of other servers", write.describe());
                 return self.live.copy_again(why).map(|()| Vec::new());
             }
-            if !batch.admit(&mut write)? {
+            let visibility = batch.visibility(&write)?;
+            if visibility == Visibility::Mixed {
+                let why = format!("{} has also used a key that twemproxy does not show", write.describe());
+                self.live.copy_again(why)?;
+            }
+            if visibility != Visibility::Shown || !batch.admit(&mut write)? {
                 return Ok(Vec::new());
             }
         }

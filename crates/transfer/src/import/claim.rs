@@ -56,6 +56,16 @@ impl Claims {
         anyhow::bail!("other imports keep changing the cluster map")
     }
 
+    /// Draws an id for an import that only [checks](Claims::check), of which other tools must not know.
+    ///
+    /// # Errors
+    /// The cluster refuses, or fails for long.
+    pub(super) fn unlisted(target: &Target, is_merging: bool) -> anyhow::Result<Self> {
+        let mut registry = Registry::find(target)?;
+        let id = registry.map()?.following().new_id(ringfort_net::system::random() as u32);
+        Ok(Self { registry, is_merging, id, is_listed: false, dead: Vec::new() })
+    }
+
     pub(super) fn id(&self) -> u32 {
         self.id
     }

@@ -134,6 +134,7 @@ impl<'a> Shell<'a> {
                 self.sets = live.feeds.iter().map(Members::connect).collect::<anyhow::Result<_>>()?;
             }
             Action::TakeSample => {
+                verify::check_routing(live)?;
                 let counts = self.count_source();
                 self.sample = match verify::why_no_sample(live) {
                     Some(omission) => Err(omission),

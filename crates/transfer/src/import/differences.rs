@@ -85,9 +85,9 @@ fn settings_of(source: &Source) -> anyhow::Result<SettingValues> {
     let total = limits.try_fold(0_u64, |total, bytes| Some(total.saturating_add(bytes?)));
     let mut values = all.swap_remove(0);
     values.retain(|name, _| !NOT_COMPARED.contains(&name.as_str()));
-    if let Some(limit) = values.get_mut(MAXMEMORY) {
-        *limit = total.unwrap_or(0).to_string();
-    }
+    // A source without a limit, as Redis is by default, must not take the cluster's away.
+    values.remove(MAXMEMORY);
+    values.extend(total.map(|bytes| (MAXMEMORY.to_owned(), bytes.to_string())));
     Ok(values)
 }
 

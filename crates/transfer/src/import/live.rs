@@ -37,9 +37,9 @@ use super::source::Source;
 use super::source_history::{self, SourceLoss};
 use super::state::State;
 use super::verify::LeftOut;
-use super::{Args, cut_over, reload, replica_set};
+use super::{Args, cut_over, receive, reload, replica_set};
 use crate::import::core::cut_over::{POLL, Plan as CutOverPlan, Refusal, Writes};
-use crate::load::{Expired, Filter, Input, Loader, Plan, Scope};
+use crate::load::{self, Expired, Filter, Input, Loader, Plan, Scope};
 
 /// Time between two looks at what other threads have done.
 pub(super) const MOMENT: Duration = Duration::from_millis(2);
@@ -104,7 +104,19 @@ pub(super) fn run(
     Ok(())
 }
 
-/// Lists a new import in the cluster map, and connects it to the cluster. It does not contact the source.
+/// For `--check`: takes the steps of [`run`] up to the first change, and prints what the source holds.
+///
+/// # Errors
+/// The import would be refused.
+pub(super) fn check(args: &Args, source: &Source, progress: &Progress) -> anyhow::Result<()> {
+    let live = connect(args, source, None, progress)?;
+    let sources = live.announce()?;
+    let mut files = receive::copy(source, progress)?;
+    live.pool.iter().try_for_each(|pool| pool.add_first_copies(&mut files, Expired::Write))?;
+    load::check_files(files, &args.load, progress, |files| live.prepare_first(sources, files).map(drop))
+}
+
+/// Lists a new import in the cluster map unless it only checks, and connects it to the cluster. It does not contact the source.
 ///
 /// # Errors
 /// The cluster refuses, or fails for long.
@@ -114,7 +126,10 @@ pub(super) fn connect<'a>(
     state: Option<&'a State>,
     progress: &'a Progress,
 ) -> anyhow::Result<Live<'a>> {
-    let claims = Claims::register(&args.target, args.load.merge, state.map(State::saved).as_ref())?;
+    let claims = match args.check {
+        true => Claims::unlisted(&args.target, args.load.merge)?,
+        false => Claims::register(&args.target, args.load.merge, state.map(State::saved).as_ref())?,
+    };
     let id = claims.id();
     let loader = Loader::connect(&args.target, &args.load, progress, Some(id))?;
     let filter = loader.filter()?;
@@ -332,7 +347,7 @@ impl<'a> Live<'a> {
     }
 
     /// Makes the cluster's databases for some of the source's follow, and refuses or deletes their keys. `before_deleting`
-    /// may still refuse.
+    /// may still refuse, and `--check` ends after that.
     fn prepare(
         &self,
         new: &BTreeSet<u64>,
@@ -354,6 +369,9 @@ impl<'a> Live<'a> {
         claims.check(set_of(&databases), self.progress)?;
         self.loader.check_announced(&databases)?;
         before_deleting()?;
+        if self.args.check {
+            return Ok(());
+        }
         claims.claim(set_of(&databases), self.progress)?;
         self.save(|saved| saved.has_claimed = true)?;
         self.cluster.follow(set_of(&databases))?;

@@ -1,14 +1,17 @@
 //! The import of a pool: independent servers, among which a proxy or the clients divide the keys.
 //!
 //! A pool is imported like a Redis Cluster, with the [`owners`] of the keys in the place of slots. This module learns them
-//! from the copies, and [`batch`] from the streams.
+//! from the copies, and [`batch`] from the streams. Behind twemproxy, only the server of its [`routing`] can own a key.
 
 mod batch;
 mod flags;
+mod hash;
 mod owners;
+mod probe;
+mod routing;
 mod twemproxy;
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
@@ -22,7 +25,10 @@ use super::source::Source;
 use crate::load::{Codes, Expired, Input, quoted};
 pub(super) use batch::Batch;
 pub(crate) use flags::PoolFlags;
+pub(super) use owners::Visibility;
 use owners::{Dropped, Owners};
+pub(super) use probe::Twemproxy;
+pub(crate) use routing::Routing;
 
 /// Least time between two reports of dropped keys. After a server is ejected, they come all the time.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -44,6 +50,8 @@ pub(super) struct Pool<'a> {
     batches: RwLock<()>,
     /// The keys that the streams have dropped.
     dropped: Mutex<Duplicates>,
+    /// Only the first write to a stranded key is reported.
+    hidden_write: Once,
 }
 
 /// The keys that were found on several servers, or written together with such a key.
@@ -65,10 +73,14 @@ impl<'a> Pool<'a> {
             args,
             source,
             progress,
-            owners: Arc::new(Mutex::new(Owners::new(ringfort_net::system::random()))),
+            owners: Arc::new(Mutex::new(Owners::new(
+                ringfort_net::system::random(),
+                source.routing().cloned(),
+            ))),
             libraries: Mutex::new(vec![Codes::new(); source.primaries.len()]),
             batches: RwLock::default(),
             dropped: Mutex::default(),
+            hidden_write: Once::new(),
         })
     }
 
@@ -86,7 +98,8 @@ impl<'a> Pool<'a> {
         self.check_libraries()
     }
 
-    /// Learns the keys and libraries of `servers` from their copies, and makes the `files` leave out the dropped keys.
+    /// Learns the keys and libraries of `servers` from their copies, and makes the `files` leave out the dropped and
+    /// the stranded keys.
     ///
     /// # Errors
     /// A file is damaged, or a key is on several servers and must not be dropped.
@@ -99,22 +112,32 @@ impl<'a> Pool<'a> {
         self.progress.phase("looking for duplicates", Total::Unknown);
         let (mut owners, mut duplicates) = (self.owners.lock(), Duplicates::default());
         servers.iter().for_each(|server| owners.remove_all(*server as u8, None));
+        let stranded_before = owners.stranded_copies();
         for (&server, file) in servers.iter().zip(&mut *files) {
             self.libraries.lock()[server] =
                 file.list(&self.args.load, expired, self.progress, |database, name| {
                     let key = owners.id(database, name);
-                    if let Some(other) = owners.add_copied(server as u8, key) {
+                    if !owners.is_shown(server as u8, name) {
+                        owners.add_stranded(server as u8, key);
+                    } else if let Some(other) = owners.add_copied(server as u8, key) {
                         duplicates.add(|| self.describe(database, name, server as u8, Some(other)));
                     }
                     check_room(&owners)
                 })?;
         }
         owners.forget_unused();
-        for file in files {
+        if let stranded @ 1.. = owners.stranded_copies() - stranded_before {
+            let keys = counted(stranded, "key", "keys");
+            let text = format!(
+                "left out {keys} that twemproxy does not show, because it asks another server for them"
+            );
+            self.progress.say("stranded", &text, json!({ "keys": stranded }));
+        }
+        for (&server, file) in servers.iter().zip(files) {
             let owners = self.owners.clone();
             file.is_left_out = Some(Box::new(move |database, name| {
                 let owners = owners.lock();
-                owners.is_dropped(owners.id(database, name))
+                !owners.is_shown(server as u8, name) || owners.is_dropped(owners.id(database, name))
             }));
         }
         self.refuse(&duplicates)?;
@@ -140,7 +163,12 @@ impl<'a> Pool<'a> {
         owners.is_dropped(owners.id(database, name))
     }
 
-    /// How many of the servers' keys the cluster lacks on purpose, at most.
+    /// How many of the servers' keys twemproxy does not show, at most.
+    pub(super) fn stranded_copies(&self) -> u64 {
+        self.owners.lock().stranded_copies()
+    }
+
+    /// How many of the servers' keys the cluster lacks because they are dropped, at most.
     pub(super) fn dropped_copies(&self) -> u64 {
         self.owners.lock().dropped_copies()
     }
@@ -242,6 +270,7 @@ impl Duplicates {
 }
 
 fn check_room(owners: &Owners) -> anyhow::Result<()> {
-    anyhow::ensure!(owners.len() <= KEYS_MAX, "the pool has more than {KEYS_MAX} keys");
+    let keys = owners.len() + owners.stranded_copies() as usize;
+    anyhow::ensure!(keys <= KEYS_MAX, "the pool has more than {KEYS_MAX} keys");
     Ok(())
 }

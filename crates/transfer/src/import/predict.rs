@@ -7,6 +7,7 @@ use ringfort_client::terminal::escape;
 use ringfort_resp::reply::Value;
 use ringfort_resp::{ErrorClass, commands};
 use ringfort_toolkit::access::client::Client;
+use ringfort_toolkit::terminal::progress::Progress;
 
 use super::feed::Feed;
 use super::members::Members;
@@ -37,11 +38,25 @@ const OPTIONS: [(&str, &str); 12] = [
     ),
 ];
 
-/// One sentence for each command that the source has executed, and that would stop or delay a live import with `args`.
+/// Warns of all that may go wrong once the import follows.
 ///
 /// # Errors
 /// A server does not answer, or does not tell.
-pub(super) fn commands(source: &Source, args: &Args) -> anyhow::Result<BTreeSet<String>> {
+pub(super) fn report(source: &Source, args: &Args, progress: &Progress) -> anyhow::Result<()> {
+    match commands(source, args) {
+        Ok(warnings) => warnings.iter().for_each(|warning| progress.warn(warning)),
+        // The commands of the source's clients matter only to a live import.
+        Err(error) if args.scan => progress.warn(&format!("{error:#}; --scan works without that")),
+        Err(error) => anyhow::bail!("{error:#}; --check --scan checks only the data"),
+    }
+    if !args.scan {
+        cut_over(source, args).iter().for_each(|warning| progress.warn(warning));
+    }
+    Ok(())
+}
+
+/// One sentence for each command that the source has executed, and that would stop or delay a live import with `args`.
+fn commands(source: &Source, args: &Args) -> anyhow::Result<BTreeSet<String>> {
     let mut sentences = BTreeSet::new();
     for primary in &source.primaries {
         primary.ask(|mut connection| {
@@ -64,11 +79,8 @@ pub(super) fn commands(source: &Source, args: &Args) -> anyhow::Result<BTreeSet<
     Ok(sentences)
 }
 
-/// One sentence for each thing that would keep the source from being followed or paused.
-pub(super) fn cut_over(source: &Source, args: &Args) -> Vec<String> {
-    if let Err(error) = source.check_followable() {
-        return vec![format!("a live import would not start: {error:#}")];
-    }
+/// One sentence for each thing that would keep the source from being paused.
+fn cut_over(source: &Source, args: &Args) -> Vec<String> {
     let of_primary = |primary| {
         let feed = Feed::new(primary);
         let mut members = Members::connect(&feed)?;

@@ -19,6 +19,7 @@ use ringfort_wire::ClusterMap;
 
 use super::inspect::{self, refusal};
 use super::source::{Primary, Source};
+use crate::compare::side_of;
 use crate::incarnations::Incarnations;
 use crate::load::{Input, Slots, no_room, spool_file};
 use crate::summed_file::SummedFile;
@@ -54,8 +55,10 @@ pub(super) fn copy(source: &Source, progress: &Progress) -> anyhow::Result<Vec<I
     let is_ringfort = source.primaries[0].ask(|mut connection| is_ringfort(&mut connection))?;
     // A node of Ringfort lists only keys that it serves. Those with an implied tag would seem to be another's.
     let serves_all = is_ringfort && source.is_cluster() && source.primaries.len() > 1;
-    if serves_all {
-        progress.warn("a cluster port of Ringfort has only database 0; to copy the others, name a proxy");
+    if is_ringfort && source.is_cluster() {
+        let advice =
+            "a cluster port of Ringfort serves only database 0: name a proxy, or end the URL with /0";
+        check_only_database_0(source).map_err(|error| anyhow::anyhow!("{error:#}; {advice}"))?;
     }
     if is_ringfort {
         progress
@@ -76,6 +79,16 @@ pub(super) fn copy(source: &Source, progress: &Progress) -> anyhow::Result<Vec<I
     let files = copies.into_iter().collect::<anyhow::Result<_>>()?;
     source.check_unchanged()?;
     Ok(files)
+}
+
+/// Checks that the import wants no key from another database of a Ringfort.
+fn check_only_database_0(source: &Source) -> anyhow::Result<()> {
+    let wanted = match source.only_database {
+        Some(database) => [database].into(),
+        None => side_of(source, "the source")?.databases()?,
+    };
+    let other = wanted.into_iter().find(|database| *database != 0);
+    other.map_or(Ok(()), |database| anyhow::bail!("the keys of database {database} would be missing"))
 }
 
 /// Whether a server knows the command RINGFORT. That takes no right, because only a known command can be denied.

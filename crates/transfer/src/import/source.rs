@@ -15,6 +15,7 @@ use ringfort_toolkit::terminal::progress::{Progress, Total};
 
 use super::access::{Access, TlsFlags};
 use super::inspect::{self, refusal};
+use super::pool::{Routing, Twemproxy};
 use crate::import::core::{Info, SourceModules};
 use crate::load::{Input, Slots};
 
@@ -34,12 +35,13 @@ pub(crate) struct Source {
     pub(crate) primaries: Vec<Primary>,
     /// If the server is `ringfort feed`, the id of its cluster.
     pub(super) feed_of: Option<String>,
+    pub(super) twemproxy: Option<Twemproxy>,
 }
 
 /// One server with keys of its own.
 #[derive(Clone)]
 pub(crate) struct Primary {
-    /// `HOST:PORT`, fit for printing.
+    /// `HOST:PORT` or the path of a Unix socket, fit for printing.
     pub(crate) address: String,
     pub(crate) slots: Slots,
     pub(crate) access: Arc<Access>,
@@ -66,7 +68,7 @@ impl Source {
             modules: SourceModules::default(),
         };
         let primaries: Vec<Primary> = urls.iter().map(primary).collect();
-        Ok(Self { first: primaries[0].clone(), only_database, primaries, feed_of: None })
+        Ok(Self { first: primaries[0].clone(), only_database, primaries, feed_of: None, twemproxy: None })
     }
 
     /// Connects to the servers of the URLs, and finds the primaries of a cluster.
@@ -146,6 +148,11 @@ impl Source {
 
     pub(crate) fn is_pool(&self) -> bool {
         self.primaries.len() > 1 && !self.is_cluster()
+    }
+
+    /// For a pool behind twemproxy, the only server on which each key counts.
+    pub(crate) fn routing(&self) -> Option<&Routing> {
+        self.twemproxy.as_ref().filter(|_| self.is_pool()).map(|twemproxy| &twemproxy.routing)
     }
 
     /// Checks that each primary still has the slots that it had at the start.
@@ -305,6 +312,14 @@ impl Primary {
     fn greet<T>(&self, query: impl FnOnce(Client) -> anyhow::Result<T>) -> anyhow::Result<T> {
         let connection = self.access.connect_first(&self.address);
         connection.and_then(query).with_context(|| format!("the source {}", self.address))
+    }
+
+    /// The id of the server's process, if it shows that.
+    ///
+    /// # Errors
+    /// The server does not answer, or refuses the login.
+    pub(super) fn run_id(&self) -> anyhow::Result<Option<String>> {
+        self.greet(|mut connection| inspect::info_field(&mut connection, "server", "run_id"))
     }
 
     /// Returns this server's RDB `file` as the loader takes it.

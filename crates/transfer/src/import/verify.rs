@@ -47,6 +47,13 @@ pub(super) fn check_cluster(live: &Live<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Checks that the twemproxy of a pool still shows the keys that the import has taken.
+pub(super) fn check_routing(live: &Live<'_>) -> anyhow::Result<()> {
+    let Some(twemproxy) = &live.source.twemproxy else { return Ok(()) };
+    let confirmed = twemproxy.confirm(&present_primaries(live), live.progress);
+    confirmed.map(drop).map_err(|error| Refusal::Routing.because(error))
+}
+
 /// Says why no sample of the keys can be compared, if that is so.
 pub(super) fn why_no_sample(live: &Live<'_>) -> Option<Omission> {
     if live.source.is_feed() {
@@ -61,9 +68,12 @@ pub(super) fn take_sample<'a>(
     counts: Option<&KeyCounts>,
     catch_up: impl FnMut() -> anyhow::Result<()>,
 ) -> anyhow::Result<Sample<'a>> {
-    let primaries =
-        live.feeds.iter().map(|feed| Primary { address: feed.servers.primary(), ..feed.primary.clone() });
-    let source = Side::of_primaries("the source", primaries.collect(), Access::connect_without_waiting);
+    let source = Side::of_primaries(
+        "the source",
+        present_primaries(live),
+        live.source.routing(),
+        Access::connect_without_waiting,
+    );
     let proxy = vec![("the import's proxy".to_owned(), Slots(None))];
     let cluster = Side::of_servers("the cluster", proxy, Box::new(|_| live.cluster.open()));
     let sources = *live.sources.lock();
@@ -91,10 +101,13 @@ pub(super) fn compare_counts(
     ask_again: impl FnOnce() -> anyhow::Result<Vec<Info>>,
 ) -> anyhow::Result<Omissions> {
     let Some(before) = before else { return Ok(Omission::Counts.into()) };
+    // The source counts the keys that twemproxy does not show, and the cluster must lack them.
+    let stranded = live.pool.as_ref().map_or(0, Pool::stranded_copies);
+    let dropped = live.pool.as_ref().map_or(0, Pool::dropped_copies);
     let mut tolerance = tolerance(live);
-    tolerance.missing = tolerance.missing.saturating_add(live.pool.as_ref().map_or(0, Pool::dropped_copies));
+    tolerance.missing = tolerance.missing.saturating_add(stranded + dropped);
     let own = count_cluster(live, timeout)?;
-    let exact = Tolerance { missing: 0, has_own_data: live.args.load.merge };
+    let exact = Tolerance { missing: stranded, has_own_data: live.args.load.merge };
     let mut omissions = if live.args.load.merge { Omission::Merged.into() } else { Omissions::default() };
     if own.difference([&before; 2], exact).is_none() {
         return Ok(omissions);
@@ -117,6 +130,14 @@ pub(super) fn count_source<'a>(
     let all: Vec<KeyCounts> = infos.into_iter().map(KeyCounts::of_info).collect::<Option<_>>()?;
     let imported = all.iter().flat_map(KeyCounts::iter).filter(|(source, _)| live.filter.includes(*source));
     Some(imported.filter_map(|(source, keys)| Some((live.filter.database(source)?.into(), keys))).collect())
+}
+
+/// The primaries, with the addresses of their successors after a failover.
+fn present_primaries(live: &Live<'_>) -> Vec<Primary> {
+    live.feeds
+        .iter()
+        .map(|feed| Primary { address: feed.servers.primary(), ..feed.primary.clone() })
+        .collect()
 }
 
 fn tolerance(live: &Live<'_>) -> Tolerance {

@@ -53,14 +53,8 @@ impl Loader<'_> {
     /// Another tool has one of the databases, the user lacks a right, or the cluster fails for long.
     pub(super) fn claim(&self, databases: u32) -> anyhow::Result<Claim> {
         let mut registry = Registry::of(self.leaders.addresses());
-        let map = registry.current_map()?;
-        for other in restores_in(map.following(), databases)?.into_iter().filter(|it| !it.is_replaced) {
-            let named = databases_named(other.databases);
-            self.progress
-                .warn(&format!("another restore has {named}: waiting about 10 s to see whether it runs"));
-            if registry.probe(other)?.is_some() {
-                registry.change("ABANDON", &[other.id])?;
-            }
+        for dead in self.dead_restores(databases)? {
+            registry.change("ABANDON", &[dead])?;
         }
         let claim = Claim(Arc::new(Mutex::new(Entry { registry, id: None, inherited: 0, advice: None })));
         let entry = claim.0.clone();
@@ -91,6 +85,26 @@ impl Loader<'_> {
         self.leaders.set_import_id(id);
         wait_for_partitions(&map)?;
         Ok(claim)
+    }
+
+    /// Returns the ids of the restores that have some of a set of databases, and have died without giving them up.
+    ///
+    /// # Errors
+    /// A tool that still runs has one of the databases, or the cluster fails for long.
+    pub(super) fn dead_restores(&self, databases: u32) -> anyhow::Result<Vec<u32>> {
+        let mut registry = Registry::of(self.leaders.addresses());
+        let (map, mut dead) = (registry.current_map()?, Vec::new());
+        for other in restores_in(map.following(), databases)?.into_iter().filter(|it| !it.is_replaced) {
+            let named = databases_named(other.databases);
+            self.progress
+                .warn(&format!("another restore has {named}: waiting about 10 s to see whether it runs"));
+            if registry.probe(other)?.is_some() {
+                dead.push(other.id);
+            } else if registry.current_map()?.following().import(other.id).is_some() {
+                anyhow::bail!(still_loading(&other, databases));
+            }
+        }
+        Ok(dead)
     }
 
     /// Lets clients use the databases of `claim`, and returns once every partition serves them.
@@ -162,8 +176,7 @@ impl Entry {
             let before = self.registry.current_map()?;
             let others = restores_in(before.following(), databases)?;
             if let Some(running) = others.iter().find(|other| !other.is_replaced) {
-                let named = databases_named(running.databases & databases);
-                anyhow::bail!("another restore is loading {named}: wait for its end, or stop it");
+                anyhow::bail!(still_loading(running, databases));
             }
             let id = before.following().new_restore_id(ringfort_net::system::random() as u32);
             // The meta group may apply a claim whose answer is lost.
@@ -220,6 +233,11 @@ pub(super) fn check_rights(leaders: &Leaders) -> anyhow::Result<()> {
         ),
         _ => error,
     })
+}
+
+fn still_loading(restore: &Import, databases: u32) -> String {
+    let named = databases_named(restore.databases & databases);
+    format!("another restore is loading {named}: wait for its end, or stop it")
 }
 
 /// See [`Loader::other_restores`].

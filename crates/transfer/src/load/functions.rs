@@ -25,7 +25,7 @@ impl Plan {
 
 impl Loader<'_> {
     /// Installs the functions of files that go into `databases`. Returns the libraries that the cluster had before, or none
-    /// if there is nothing to add to them. `scope` is what `--replace` deletes.
+    /// if there is nothing to add to them. `scope` is what `--replace` deletes. A check only looks for conflicts.
     ///
     /// # Errors
     /// The functions conflict with those of the cluster, or the cluster fails for long.
@@ -56,11 +56,15 @@ impl Loader<'_> {
                 "the cluster has other code for the function library '{name}', which may be that of another import: rename \
                  the library, or remove the cluster's by FUNCTION DELETE"
             );
-            self.progress.warn(&format!("the cluster's function library '{name}' is replaced by other code"));
+            let verb = if self.options.is_check { "would be" } else { "is" };
+            self.progress
+                .warn(&format!("the cluster's function library '{name}' {verb} replaced by other code"));
             policy = "REPLACE";
         }
-        let payload = dump(changed.map(|(_, code)| &code[..]));
-        self.call(&[b"FUNCTION", b"RESTORE", &payload, policy.as_bytes()], None).context(FAILED)?;
+        if !self.options.is_check {
+            let payload = dump(changed.map(|(_, code)| &code[..]));
+            self.call(&[b"FUNCTION", b"RESTORE", &payload, policy.as_bytes()], None).context(FAILED)?;
+        }
         Ok(before)
     }
 

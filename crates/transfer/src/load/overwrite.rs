@@ -50,6 +50,16 @@ impl Loader<'_> {
         Ok(keys)
     }
 
+    /// Meets the refusals of [`Loader::overwrite`], and changes nothing.
+    ///
+    /// # Errors
+    /// Another tool has a database, or the functions conflict with those of the cluster.
+    pub(super) fn check_overwrite(&self, plan: &Plan) -> anyhow::Result<()> {
+        let databases = self.databases_to_change(plan)?;
+        self.dead_restores(set_of(&databases))?;
+        self.install_functions(plan, &databases, plan.scope).map(drop)
+    }
+
     /// Returns the databases that get keys, and those that `--replace` must empty, which it announces.
     fn databases_to_change(&self, plan: &Plan) -> anyhow::Result<BTreeSet<u8>> {
         let mut changed = plan.survey.databases();

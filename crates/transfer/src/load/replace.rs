@@ -39,7 +39,9 @@ impl Loader<'_> {
                 format!("{keys} in {}", databases_named(set_of(&existing.databases()))),
             ),
         };
-        if !announced.is_empty() {
+        if !announced.is_empty() && self.options.is_check {
+            self.progress.warn(&format!("--replace would delete {loss}"));
+        } else if !announced.is_empty() {
             self.options.consent.confirm_during(self.progress, &loss)?;
             // The answer counts only for the cluster that was named, and another may have taken its address meanwhile.
             fetch_status(self.target)?;

@@ -215,7 +215,8 @@ pub(crate) fn list_settings(
     let defaults = SettingValues::from([(MAXMEMORY.to_owned(), AUTO.to_owned())]);
     let (changes, refusals) = compare(wanted, present.unwrap_or(&defaults), level::NEWEST);
     refusals.iter().for_each(|refusal| progress.warn(refusal));
-    for change in changes {
+    // Without a limit the nodes could run out of memory, so that is never advised.
+    for change in changes.iter().filter(|change| change.name != MAXMEMORY || change.to != "0") {
         let difference =
             change.sentence(wanted_in, if present.is_some() { "in the cluster" } else { "by default" });
         let command = change.command();

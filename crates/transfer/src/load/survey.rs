@@ -246,7 +246,7 @@ impl Survey {
         for mapping in &options.databases {
             let (from, to) = (mapping.from, mapping.to);
             if self.databases.values().all(|counts| counts.from != from) {
-                progress.warn(&format!("database {from} has no key to load into database {to}"));
+                self.warn(&format!("database {from} has no key to load into database {to}"), progress);
             }
         }
     }

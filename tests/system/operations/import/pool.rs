@@ -1,4 +1,4 @@
-//! A pool of independent servers as the source. `scripts/checks/import-pool` has one behind a real twemproxy.
+//! A pool of independent servers as the source. The module `twemproxy` has one behind the real program.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
@@ -50,14 +50,8 @@ fn each_server_of_a_pool_changes_only_its_own_keys() {
 #[test]
 fn a_key_on_two_servers_stops_the_import_or_is_dropped() {
     let Some(mut pair) = Pair::start() else { return };
-    let (redis, mut second, _) = second_source();
-    second.call(&format!("CONFIG SET requirepass {PASSWORD}"));
-    let file = pair.cluster.folder.0.join("nutcracker.yml");
-    let servers = format!("['{}:1 a', '{}:1 b']", pair.redis.address, redis.address);
-    let config =
-        format!("web:\n  redis: true\n  redis_auth: {PASSWORD}\n  redis_db: 2\n  servers: {servers}\n");
-    std::fs::write(&file, config).unwrap();
-    let pool = format!("--twemproxy {}", file.display());
+    let (_redis, mut second, url) = second_source();
+    let pool = format!("URL/2 {url}/2 --database 2:0");
     pair.write("SELECT 2; MSET twice old later old own 1");
     second.exec("DEL second;SELECT 2;SET twice new");
     for flags in ["--replace", "--check", "--scan"] {
@@ -108,11 +102,12 @@ fn keys_that_twemproxy_may_have_put_into_database_0_are_not_left_out() {
     pair.expect(&format!("import {pool} --scan --database 0:0"), true, "loaded 1 key");
     pair.expect(&format!("compare {pool} --database 0:0"), true, "equal: compared 1 key");
 
-    // Without a password, SELECT fails only for a database that the server lacks.
+    // On a server without a password, SELECT fails only for a database that the server lacks.
     let (redis, _client, _) = second_source();
+    let pool = format!("{pool} --merge");
     configure("redis_db: 99", &redis);
     pair.expect(&format!("import {pool} --check"), false, "use --database 0:0");
-    configure("redis_db: 2", &redis);
+    configure("redis_db: 2, redis_auth: needless", &redis);
     pair.expect(&format!("import {pool} --check"), true, "database 2 has no key to load into database 0");
     pair.expect(&format!("import {pool} --check --database 0:5"), false, "use --database 2:TO");
 }

@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use super::several::follow;
+use super::several::{follow, load_library};
 use super::{PASSWORD, Pair, ends, wait_for};
 use crate::support::client::{Client, wait_for_part};
 use crate::support::cluster::START;
@@ -166,6 +166,52 @@ fn a_check_names_obstacles_settings_and_users() {
         check.wait_until_it_says(text);
     }
     ends(check, true, "ACL LIST | ringfort users -");
+}
+
+#[test]
+fn a_check_is_refused_like_the_import_and_changes_nothing() {
+    let Some(mut pair) = Pair::start() else { return };
+    let (mut client, file) = (pair.cluster.client(), pair.cluster.folder.0.join("dump.rdb"));
+    pair.write("SETRANGE large 4000000 x");
+    load_library(&mut pair.source, "shared", 1);
+    let folder = pair.source.call("CONFIG GET dir").lines().last().unwrap().to_owned();
+    pair.write("SAVE");
+    std::fs::copy(format!("{folder}/dump.rdb"), &file).unwrap();
+    let mut expect = |flags: &str, is_success, text| {
+        for source in ["URL", "URL --scan", &file.display().to_string()] {
+            pair.expect(format!("import {source} --check {flags}").trim_end(), is_success, text);
+        }
+    };
+    client.call("SET own 1");
+    expect("", false, "add --replace");
+    client.call("CONFIG SET maxmemory 1mb");
+    expect("--merge", false, "do not fit into maxmemory");
+    client.call("CONFIG SET maxmemory 1gb");
+    load_library(&mut client, "shared", 2);
+    expect("--merge", false, "add --replace-functions");
+    expect("--replace --replace-functions", true, "--replace would delete 1 key");
+    assert_eq!(
+        ["INCR own", "DBSIZE", "FCALL shared 0"].map(|line| client.call(line)),
+        [":2\r\n", ":1\r\n", ":2\r\n"]
+    );
+
+    let _import = follow(&mut pair, "URL --replace --replace-functions");
+    pair.expect("import URL --check --replace", false, "another import is running");
+    pair.expect("import URL --check --replace --scan", false, "is following an import");
+    pair.expect("promote", true, "switch now");
+}
+
+#[test]
+fn a_source_without_a_memory_limit_leaves_the_cluster_its_own() {
+    let Some(mut pair) = Pair::start() else { return };
+    let mut client = pair.cluster.client();
+    client.call("CONFIG SET maxmemory 1gb");
+    for flags in ["--check --hold 20s", "--scan", "--scan --settings"] {
+        let mut import = pair.spawn(&format!("import URL {flags}"));
+        let (status, output) = (import.exit_status(START), import.output());
+        assert!(status.success() && !output.contains("maxmemory 0"), "{output}");
+    }
+    assert!(pair.cluster.node_client(0).call("CONFIG GET maxmemory").contains("1073741824"));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use parking_lot::RwLockReadGuard;
 use ringfort_resp::reply::Value;
 use ringfort_resp::write_command;
 
-use super::owners::{Changes, Dropped, Key, Removal};
+use super::owners::{Changes, Dropped, Key, Removal, Visibility, is_deletion};
 use super::{Pool, check_room};
 use crate::import::apply::repeat;
 use crate::import::core::Write;
@@ -37,10 +37,32 @@ impl<'a> Batch<'a> {
         })
     }
 
-    /// Returns whether the cluster must execute a write, which has the cluster's databases already.
+    /// Returns what the clients of twemproxy see of a write, which has the cluster's databases already.
     ///
     /// # Errors
-    /// The pool has too many keys, or another thread has failed.
+    /// The pool has too many keys.
+    pub(in crate::import) fn visibility(&self, write: &Write) -> anyhow::Result<Visibility> {
+        let mut owners = self.pool.owners.lock();
+        check_room(&owners)?;
+        let visibility = owners.track_stranded(self.server, write);
+        drop(owners);
+        // Stranded keys expire and are evicted like any other.
+        if visibility == Visibility::Hidden && !is_deletion(write) {
+            self.pool.hidden_write.call_once(|| {
+                self.live.progress.warn(&format!(
+                    "{} has executed {}, but twemproxy asks another server for that key: such writes are left out",
+                    self.pool.source.primaries[usize::from(self.server)].address,
+                    write.describe()
+                ));
+            });
+        }
+        Ok(visibility)
+    }
+
+    /// Returns whether the cluster must execute a write that is shown.
+    ///
+    /// # Errors
+    /// Another thread has failed.
     pub(in crate::import) fn admit(&mut self, write: &mut Write) -> anyhow::Result<bool> {
         let Self { live, pool, server, .. } = *self;
         let conflicts = || pool.owners.lock().conflicts(server, write);
@@ -48,9 +70,7 @@ impl<'a> Batch<'a> {
             let until = uptime() + MOVE_TIMEOUT;
             live.wait_until(|| !conflicts() || uptime() >= until)?;
         }
-        let mut owners = pool.owners.lock();
-        check_room(&owners)?;
-        Ok(owners.admit(server, write, &mut self.changes))
+        Ok(pool.owners.lock().admit(server, write, &mut self.changes))
     }
 
     /// Removes the server's keys from a database of the cluster.

@@ -3,30 +3,31 @@
 use std::path::PathBuf;
 
 use ringfort_client::Url;
+use ringfort_toolkit::terminal::progress::Progress;
 
-use super::twemproxy;
+use super::{Twemproxy, twemproxy};
 use crate::import::Source;
 use crate::load::Mapping;
 
 #[derive(Debug, clap::Args)]
 #[group(id = "pool_flags")]
 pub(crate) struct PoolFlags {
-    /// Take the servers, their password and their database from this config file of twemproxy
+    /// Take the servers from this config file of twemproxy, and of their keys those that twemproxy shows
     #[arg(long, value_name = "FILE", help_heading = "A pool of servers")]
     twemproxy: Option<PathBuf>,
     /// The pool of that file, if it has several
     #[arg(long, value_name = "NAME", help_heading = "A pool of servers")]
     pool: Option<String>,
-    /// Leave out the keys that are on more than one server, as a cache may
+    /// Without --twemproxy, leave out the keys that are on more than one server, as a cache may
     #[arg(long, help_heading = "A pool of servers")]
     pub(crate) drop_duplicates: bool,
 }
 
-/// What decides in which database the pool of `--twemproxy` has its keys. The default is for a source without that flag.
+/// What `--twemproxy` says about a pool apart from its servers. The default is for a source without that flag.
 #[derive(Default)]
 pub(crate) struct ConfiguredPool {
+    twemproxy: Option<Twemproxy>,
     redis_db: u64,
-    has_redis_auth: bool,
     /// Whether the user has named the database by `--database`.
     is_database_given: bool,
 }
@@ -46,7 +47,7 @@ impl PoolFlags {
             anyhow::ensure!(self.pool.is_none(), "--pool needs --twemproxy");
             return Ok((Vec::new(), ConfiguredPool::default()));
         };
-        let mut urls = twemproxy::read(path, self.pool.as_deref())?;
+        let (mut urls, twemproxy) = twemproxy::read(path, self.pool.as_deref())?;
         let redis_db = urls[0].database.unwrap_or(0);
         let is_database_given = !mappings.is_empty();
         let from = mappings.first().map_or(redis_db, |mapping| mapping.from);
@@ -60,19 +61,35 @@ impl PoolFlags {
         for url in &mut urls {
             url.database = Some(from);
         }
-        let has_redis_auth = urls[0].password.is_some();
-        Ok((urls, ConfiguredPool { redis_db, has_redis_auth, is_database_given }))
+        Ok((urls, ConfiguredPool { twemproxy: Some(twemproxy), redis_db, is_database_given }))
     }
 }
 
 impl ConfiguredPool {
+    /// [Discovers](Source::discover) the source, and makes it show the keys that twemproxy shows.
+    ///
+    /// # Errors
+    /// Also if the running twemproxy contradicts its file, or the pool's database is unclear.
+    pub(crate) fn discover(mut self, source: &mut Source, progress: &Progress) -> anyhow::Result<()> {
+        let Some(mut twemproxy) = self.twemproxy.take() else { return source.discover(progress) };
+        twemproxy.routing.renumber(&remove_aliases(source)?);
+        source.discover(progress)?;
+        self.check_database(source)?;
+        // The primaries of a Redis Cluster are not the servers of the file.
+        if !source.is_cluster() {
+            twemproxy.routing = twemproxy.confirm(&source.primaries, progress)?;
+            source.twemproxy = Some(twemproxy);
+        }
+        Ok(())
+    }
+
     /// Checks that the database which is read is the one with the pool's keys.
     ///
     /// If a server rejects the SELECT of `redis_db`, twemproxy goes on in database 0.
     ///
     /// # Errors
     /// A server does not answer, or the keys may be in the other of the two databases.
-    pub(crate) fn check_database(&self, source: &Source) -> anyhow::Result<()> {
+    fn check_database(&self, source: &Source) -> anyhow::Result<()> {
         let redis_db = self.redis_db;
         if redis_db == 0 {
             return Ok(());
@@ -98,19 +115,29 @@ impl ConfiguredPool {
     }
 
     fn may_select_fail(&self, source: &Source) -> anyhow::Result<bool> {
-        // Version 0.5.0 of twemproxy sends SELECT before AUTH. Some builds have a patch for that.
-        if self.has_redis_auth {
-            return Ok(true);
-        }
         let database = self.redis_db.to_string();
         for primary in &source.primaries {
-            if primary.ask(|mut connection| connection.try_call(&["SELECT", &database]))?.as_error().is_some()
-            {
+            // Version 0.5.0 of twemproxy sends SELECT before AUTH. Some builds have a patch for that.
+            if primary.access.connect_anonymously(&primary.address)?.call(&["SELECT", &database]).is_err() {
                 return Ok(true);
             }
         }
         Ok(false)
     }
+}
+
+/// Keeps one address of each server that has several. Returns the new index of each former primary.
+fn remove_aliases(source: &mut Source) -> anyhow::Result<Vec<usize>> {
+    let (mut ids, mut indices) = (Vec::new(), Vec::new());
+    for primary in std::mem::take(&mut source.primaries) {
+        let id = primary.run_id()?.unwrap_or_else(|| primary.address.clone());
+        indices.push(ids.iter().position(|known| *known == id).unwrap_or_else(|| {
+            ids.push(id);
+            source.primaries.push(primary);
+            ids.len() - 1
+        }));
+    }
+    Ok(indices)
 }
 
 fn wrong_database(redis_db: u64) -> String {

@@ -3,6 +3,8 @@
 //! A key is *dropped* once two servers have it. The cluster then lacks the key and skips its writes, until no server has it
 //! any more, or the last one replaces its value.
 //!
+//! Behind twemproxy no key is dropped. The copies that it does not show are [stranded](super::routing), and own nothing.
+//!
 //! # Invariants
 //! - A write that is admitted reads and changes only keys that no other server has.
 //! - A server keeps a key until the cluster has applied the deletion, so that this cannot hit another server's new key.
@@ -14,6 +16,7 @@ use ringfort_resp::Command;
 use ringfort_resp::commands::{is_option, key_flags_among};
 use twox_hash::XxHash3_64;
 
+use super::Routing;
 use crate::import::core::Write;
 
 /// The keys of all servers, in about 16 bytes each. Servers are named by their index, and databases are the cluster's.
@@ -25,6 +28,19 @@ pub(super) struct Owners {
     dropped: BTreeMap<KeyId, Deletion>,
     /// The entries of `held` whose key is dropped. Counting them would lengthen the pause of the cut-over.
     dropped_copies: u64,
+    routing: Option<Routing>,
+    /// The stranded copies. One that has gone without a DEL stays here.
+    stranded: BTreeSet<Held>,
+}
+
+/// What the clients of twemproxy see of a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::import) enum Visibility {
+    Shown,
+    /// The write changes only stranded keys.
+    Hidden,
+    /// The write changes a key that is shown, and also uses a stranded one, which the cluster lacks.
+    Mixed,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,8 +100,8 @@ struct Use {
 }
 
 impl Owners {
-    pub(super) fn new(seed: u64) -> Self {
-        Self { seed, ..Self::default() }
+    pub(super) fn new(seed: u64, routing: Option<Routing>) -> Self {
+        Self { seed, routing, ..Self::default() }
     }
 
     pub(super) fn id(&self, database: u8, name: &[u8]) -> KeyId {
@@ -112,6 +128,43 @@ impl Owners {
     /// How many of the servers' keys the cluster lacks, at most.
     pub(super) fn dropped_copies(&self) -> u64 {
         self.dropped_copies
+    }
+
+    pub(super) fn stranded_copies(&self) -> u64 {
+        self.stranded.len() as u64
+    }
+
+    /// Whether clients can reach a key on this server.
+    pub(super) fn is_shown(&self, server: u8, name: &[u8]) -> bool {
+        self.routing.as_ref().is_none_or(|routing| routing.server_of(name) == usize::from(server))
+    }
+
+    pub(super) fn add_stranded(&mut self, server: u8, key: KeyId) {
+        self.stranded.insert(Held { key, server });
+    }
+
+    /// Notes what a write of `server` does to stranded keys. Only a write that is shown may be [admitted](Owners::admit).
+    pub(super) fn track_stranded(&mut self, server: u8, write: &Write) -> Visibility {
+        if write.keys().all(|name| self.is_shown(server, name)) {
+            return Visibility::Shown;
+        }
+        let (mut changes_shown, mut uses_stranded) = (false, false);
+        for Use { key, is_written, .. } in uses(write) {
+            let copy = Held { key: self.id_of(&key), server };
+            if self.is_shown(server, &key.name) {
+                changes_shown |= is_written;
+            } else if is_deletion(write) {
+                self.stranded.remove(&copy);
+            } else {
+                self.stranded.extend(is_written.then_some(copy));
+                uses_stranded |= self.stranded.contains(&copy);
+            }
+        }
+        match (changes_shown, uses_stranded) {
+            (false, _) => Visibility::Hidden,
+            (true, false) => Visibility::Shown,
+            (true, true) => Visibility::Mixed,
+        }
     }
 
     /// Adds a key of a server's copy, whose load replaces all keys without an owner. If that drops the key, returns the
@@ -169,7 +222,9 @@ impl Owners {
     /// Notes that a server lacks all keys of one database, or with `None` of all. Dropped keys stay so until
     /// [`Owners::forget_unused`].
     pub(super) fn remove_all(&mut self, server: u8, database: Option<u8>) {
-        self.held.retain(|held| held.server != server || database.is_some_and(|it| it != held.key.database));
+        let stays = |held: &Held| held.server != server || database.is_some_and(|it| it != held.key.database);
+        self.held.retain(stays);
+        self.stranded.retain(stays);
         self.dropped_copies = self.count_dropped_copies();
     }
 
@@ -257,7 +312,7 @@ fn uses(write: &Write) -> Vec<Use> {
 }
 
 /// The rewriter has divided a deletion into one for each key.
-fn is_deletion(write: &Write) -> bool {
+pub(super) fn is_deletion(write: &Write) -> bool {
     matches!(write.spec.command, Command::Del | Command::Unlink)
 }
 

@@ -1,7 +1,8 @@
-//! Reads the servers of one pool from twemproxy's config file.
+//! Reads the servers and the routing of one pool from twemproxy's config file.
 
 use std::fs::File;
 use std::io::Read;
+use std::num::NonZeroU32;
 use std::path::Path;
 
 use anyhow::Context as _;
@@ -13,8 +14,14 @@ use yaml_rust2::parser::{Event, MarkedEventReceiver, Parser};
 use yaml_rust2::scanner::{Marker, TScalarStyle};
 use yaml_rust2::{Yaml, YamlLoader};
 
+use super::Twemproxy;
+use super::hash::Hash;
+use super::routing::{Distribution, Routing, Shard};
+
 /// A file of a thousand pools with a hundred servers each is smaller.
 const FILE_BYTES_MAX: u64 = 16 << 20;
+/// Most lines of `servers`. With ketama, each takes 2.5 KiB.
+const SHARDS_MAX: usize = 1 << 14;
 
 /// Loads YAML as twemproxy does: without aliases, and with each scalar as a text, so that the password `007` stays that.
 #[derive(Default)]
@@ -31,16 +38,16 @@ impl MarkedEventReceiver for TextLoader {
     }
 }
 
-/// Returns a URL for each server of the pool `name`, or of the file's only pool of Redis servers.
+/// Returns a URL for each server of the pool `name`, or of the file's only pool of Redis servers, and their twemproxy.
 ///
 /// # Errors
 /// The file is unreadable or invalid, or has no such pool.
-pub(super) fn read(path: &Path, name: Option<&str>) -> anyhow::Result<Vec<Url>> {
+pub(super) fn read(path: &Path, name: Option<&str>) -> anyhow::Result<(Vec<Url>, Twemproxy)> {
     let file = File::open(path).map_err(|error| anyhow::Error::msg(reason(&error)));
     file.and_then(|file| parse(file, name)).with_context(|| path.display().to_string())
 }
 
-fn parse(file: impl Read, name: Option<&str>) -> anyhow::Result<Vec<Url>> {
+fn parse(file: impl Read, name: Option<&str>) -> anyhow::Result<(Vec<Url>, Twemproxy)> {
     let mut bytes = Vec::new();
     let read = DecodeReaderBytes::new(file).take(FILE_BYTES_MAX).read_to_end(&mut bytes);
     let len = read.map_err(|error| anyhow::Error::msg(reason(&error)))?;
@@ -52,7 +59,7 @@ fn parse(file: impl Read, name: Option<&str>) -> anyhow::Result<Vec<Url>> {
     };
     let pools = pools.iter().filter_map(|(name, pool)| Some((name.as_str()?, pool)));
     let (name, pool) = choose(&pools.collect::<Vec<_>>(), name)?;
-    urls_of(pool).with_context(|| format!("the pool {}", escape(name)))
+    parse_pool(pool).with_context(|| format!("the pool {}", escape(name)))
 }
 
 fn choose<'a>(pools: &[(&'a str, &'a Yaml)], wanted: Option<&str>) -> anyhow::Result<(&'a str, &'a Yaml)> {
@@ -74,7 +81,7 @@ fn is_redis(pool: &Yaml) -> bool {
     pool["redis"].as_str() == Some("true")
 }
 
-fn urls_of(pool: &Yaml) -> anyhow::Result<Vec<Url>> {
+fn parse_pool(pool: &Yaml) -> anyhow::Result<(Vec<Url>, Twemproxy)> {
     anyhow::ensure!(is_redis(pool), "it lacks `redis: true`, and servers of memcached cannot be read");
     let database = match &pool["redis_db"] {
         Yaml::BadValue => 0,
@@ -82,27 +89,65 @@ fn urls_of(pool: &Yaml) -> anyhow::Result<Vec<Url>> {
     };
     let password = pool["redis_auth"].as_str().filter(|text| !text.is_empty());
     let servers = pool["servers"].as_vec().filter(|all| !all.is_empty()).context("it lists no servers")?;
-    let url_of = |server: &Yaml| {
-        let address = address_of(server.as_str().unwrap_or_default())?;
-        Ok(Url { address, password: password.map(Vec::from), database: Some(database), ..Url::default() })
-    };
-    servers.iter().map(url_of).collect()
+    anyhow::ensure!(servers.len() <= SHARDS_MAX, "it lists over {SHARDS_MAX} servers");
+    let (mut urls, mut shards) = (Vec::<Url>::new(), Vec::new());
+    for line in servers.iter().map(|line| line.as_str().unwrap_or_default()) {
+        let (address, weight, name) = parse_server(line).with_context(|| {
+            format!("the server '{}' does not have the form HOST:PORT:WEIGHT [NAME]", escape(line))
+        })?;
+        let server = urls.iter().position(|url| url.address == address).unwrap_or_else(|| {
+            let password = password.map(Vec::from);
+            urls.push(Url { address, password, database: Some(database), ..Url::default() });
+            urls.len() - 1
+        });
+        shards.push(Shard { name: name.to_owned(), weight: weight.get(), server });
+    }
+    // The path of a Unix socket may be followed by its permissions.
+    let address = pool["listen"].as_str().and_then(|listen| parse_address(listen.split(' ').next()?));
+    Ok((urls, Twemproxy { address, routing: routing_of(pool, shards)? }))
 }
 
-/// Returns the `HOST:PORT` of a server that is written as `HOST:PORT:WEIGHT [NAME]`.
-fn address_of(server: &str) -> anyhow::Result<String> {
-    let shown = escape(server);
-    anyhow::ensure!(
-        !server.starts_with('/'),
-        "the server '{shown}' is a Unix socket: give it a TCP port, and name the URLs of all servers instead of this file"
-    );
-    let malformed = || format!("the server '{shown}' does not have the form HOST:PORT:WEIGHT [NAME]");
-    let parts: Vec<&str> = server.split(' ').next().unwrap_or_default().rsplitn(3, ':').collect();
-    let [_weight, port, host] = parts[..] else { anyhow::bail!(malformed()) };
+fn routing_of(pool: &Yaml, shards: Vec<Shard>) -> anyhow::Result<Routing> {
+    let hash = pool["hash"].as_str().unwrap_or("fnv1a_64");
+    let hash = Hash::named(hash).with_context(|| format!("its hash '{}' is unknown", escape(hash)))?;
+    let tag = pool["hash_tag"].as_str().map(|tag| <[u8; 2]>::try_from(tag.as_bytes()));
+    let tag = tag.transpose().ok().context("its hash_tag does not have two characters")?;
+    let distribution = match pool["distribution"].as_str().unwrap_or("ketama") {
+        "ketama" => Distribution::Ketama,
+        "modula" => Distribution::Modula,
+        "random" if shards.iter().all(|shard| shard.server == 0) => Distribution::Modula,
+        "random" => anyhow::bail!(
+            "with `distribution: random`, twemproxy shows a key only by chance: to take all keys, name the URLs of the \
+             servers instead of this file"
+        ),
+        other => anyhow::bail!("its distribution '{}' is unknown", escape(other)),
+    };
+    Ok(Routing::new(hash, tag, distribution, shards))
+}
+
+/// Returns the address, the weight and the name of a server that is written as `ADDRESS:WEIGHT [NAME]`.
+fn parse_server(line: &str) -> Option<(String, NonZeroU32, &str)> {
+    let (server, name) = line.rsplit_once(' ').unwrap_or((line, ""));
+    let (address, weight) = server.rsplit_once(':')?;
+    let name = match name {
+        // The default name is `HOST:PORT`, where a path has an empty port, and that of memcached is left out.
+        "" if address.starts_with('/') => &server[..=address.len()],
+        "" => address.strip_suffix(":11211").unwrap_or(address),
+        name => name,
+    };
+    Some((parse_address(address)?, weight.parse().ok()?, name))
+}
+
+/// Takes the path of a Unix socket, or `HOST:PORT`, whose host may be an IPv6 address without brackets.
+fn parse_address(text: &str) -> Option<String> {
+    if text.starts_with('/') {
+        return Some(text.to_owned()).filter(|path| !path.contains(char::is_control));
+    }
+    let (host, port) = text.rsplit_once(':')?;
     let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
     let url =
         if is_bare_ipv6 { format!("redis://[{host}]:{port}") } else { format!("redis://{host}:{port}") };
-    Url::parse(&url).ok().map(|url| url.address).with_context(malformed)
+    Url::parse(&url).ok().map(|url| url.address)
 }
 
 #[cfg(test)]
@@ -121,6 +166,8 @@ sessions:
    - 10.0.0.1:6379:1 first
    - \"cache-2:6380:100\"
    - ::1:6381:1
+   - 10.0.0.1:6379:1 again
+   - /run/redis.sock:1
 pages:
   servers: [10.0.0.3:11211:1]
 ";
@@ -131,7 +178,7 @@ pages:
             format!("{password}@{}/{}", url.address, url.database.unwrap())
         };
         match parse(file, name) {
-            Ok(urls) => urls.iter().map(show).collect::<Vec<_>>().join(" "),
+            Ok((urls, _)) => urls.iter().map(show).collect::<Vec<_>>().join(" "),
             Err(error) => format!("{error:#}"),
         }
     }
@@ -141,7 +188,10 @@ pages:
         let windows = format!("\u{feff}{}", FILE.replace('\n', "\r\n"));
         let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for file in [FILE.as_bytes(), windows.as_bytes(), &utf16] {
-            assert_eq!(shown(file, None), "007@10.0.0.1:6379/3 007@cache-2:6380/3 007@[::1]:6381/3");
+            assert_eq!(
+                shown(file, None),
+                "007@10.0.0.1:6379/3 007@cache-2:6380/3 007@[::1]:6381/3 007@/run/redis.sock/3"
+            );
         }
     }
 
@@ -154,10 +204,12 @@ pages:
             ("", "", Some("carts"), "no pool carts"),
             ("redis: true", "redis: false", None, "no pool has `redis: true`"),
             ("redis_db: 3", "redis_db: x", None, "redis_db is no number"),
-            ("10.0.0.1:6379:1", "/run/redis.sock:1", None, "is a Unix socket"),
+            ("redis_db: 3", "hash: sha1", None, "its hash 'sha1' is unknown"),
+            ("redis_db: 3", "distribution: random", None, "shows a key only by chance"),
+            ("{}", "{", None, "hash_tag does not have two characters"),
             ("10.0.0.1:6379:1", "10.0.0.1:6379", None, "'10.0.0.1:6379 first' does not have the form"),
             ("pages:", "sessions:", None, "repeats a key"),
-            ("11211:1]", "11211:1", None, "line 14"),
+            ("11211:1]", "11211:1", None, "line 16"),
         ] {
             let text = shown(FILE.replace(from, to).as_bytes(), name);
             assert!(text.contains(expected) && !text.contains("007"), "{text}");

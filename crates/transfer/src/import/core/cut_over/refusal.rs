@@ -74,6 +74,12 @@ pub enum Refusal {
     /// The cluster does not answer in time.
     #[error("the cluster does not answer in time, so its keys cannot be compared: see `ringfort status`")]
     Cluster = 15,
+    /// The twemproxy in front of the source shows other keys than the import has taken.
+    #[error(
+        "twemproxy no longer routes keys as the import does: wait until it takes an ejected server back, or import again \
+         with its present file and --replace"
+    )]
+    Routing = 16,
 }
 
 impl Refusal {
@@ -95,6 +101,7 @@ impl Refusal {
             Self::Different,
             Self::Memory,
             Self::Cluster,
+            Self::Routing,
         ];
         all.into_iter().find(|refusal| *refusal as u32 == number)
     }

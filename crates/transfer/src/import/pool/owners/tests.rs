@@ -5,7 +5,7 @@ use crate::import::core::{Action, Rewriter};
 /// with `_` for an absent key, and then the dropped keys behind `!`. Only DEL removes a key.
 #[track_caller]
 fn run(table: &str) -> Owners {
-    let mut owners = Owners::new(7);
+    let mut owners = Owners::new(7, None);
     for (sent, expected) in table.lines().filter_map(|line| line.split_once("->")) {
         let (server, command) = sent.trim().split_once(' ').unwrap();
         let (server, mut changes, mut shown) = (server.parse().unwrap(), Changes::default(), Vec::new());
