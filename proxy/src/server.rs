@@ -111,7 +111,7 @@ pub struct TlsOptions {
 }
 
 impl ProxyOptions {
-    /// Creates options with the defaults: no TLS, one worker, a deadline of 5 s and 10,000 connections.
+    /// Creates options with the defaults: no TLS, one worker, the usual deadline and 10,000 connections.
     pub fn new(listen: SocketAddr, seeds: Vec<String>) -> Self {
         Self {
             listen,
@@ -119,7 +119,7 @@ impl ProxyOptions {
             seeds,
             workers: 1,
             secret: None,
-            deadline: Duration::from_secs(5),
+            deadline: Duration::from_micros(ringfort_session::link::DEADLINE_US),
             client_connections_max: 10_000,
             metrics: None,
             page: None,
@@ -316,8 +316,13 @@ async fn stay_registered(shared: &Shared, work: impl Future<Output = ()>) {
     let registration = Registration { process: shared, address: shared.addr, is_in_node, now_us: &now_us };
     // The keeper notices if the map is refused.
     let take_map = |map| drop(control::take_map(map, &shared.maps));
-    let port =
-        LeasedPort { process: shared, take_map: &take_map, now_us: &now_us, wait: shared.options.deadline };
+    // A command may wait for its partition after it has waited for the lease, and its client gives up after 5 s in all.
+    let port = LeasedPort {
+        process: shared,
+        take_map: &take_map,
+        now_us: &now_us,
+        wait: shared.options.deadline / 4,
+    };
     let (lease, mut maps) = (LeaseKeeper::new(None), shared.maps.subscribe());
     let mut members = maps.clone();
     tokio::select! {

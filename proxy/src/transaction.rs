@@ -145,6 +145,8 @@ struct Partition {
     is_suspect: bool,
     /// Whether the partition is suspect, and has left the last `KeepAlive` unanswered for a whole deadline.
     is_down: bool,
+    /// Until when transactions that need the partition are refused, because a request to it has just missed its deadline.
+    refused_until_us: u64,
     /// When the oldest unanswered `KeepAlive` was sent.
     asked_us: Option<u64>,
     /// The attempts whose decisions the partition may drop.

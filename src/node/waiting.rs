@@ -63,6 +63,7 @@ async fn answer(
         (ClientStream::new(socket, KEEPALIVE)?, shared.clients.worker(usize::from(shared.workers)));
     let address = Address { peer: address.to_string(), ..Address::default() };
     let mut session = Session::new(Mode::Node, permit, &address, worker.clone());
+    session.set_executes_nothing();
     if stream.is_tls() {
         session.set_tls();
     }

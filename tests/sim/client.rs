@@ -367,6 +367,7 @@ pub(crate) fn encode(ask: &Request, is_hot: bool) -> Vec<u8> {
 /// Maps a reply to an outcome. Fails on an error that no client should ever get.
 pub(crate) fn classify_reply(reply: &Value) -> Result<Outcome, String> {
     if let Some(error) = reply.as_error() {
+        let error = error.strip_prefix(ringfort_resp::NOT_EXECUTED).unwrap_or(error);
         let is_failed = ["CLUSTERDOWN", "MOVED", "ASK", "TRYAGAIN", "LOADING", "MISCONF", "OOM", "EXECABORT"]
             .iter()
             .any(|e| error.starts_with(e));

@@ -303,7 +303,7 @@ impl Options {
             latency_us: (100, 1_000),
             sync_us: 2_000,
             reconnect_us: 2_000,
-            deadline_us: 5 * SECOND,
+            deadline_us: ringfort_session::link::DEADLINE_US,
             limits: Limits::default(),
             proxy_limits: ProxyLimits::default(),
             ..self

@@ -7,6 +7,9 @@ use crate::Value;
 
 /// The start of the error of an EXEC that has changed nothing. The error that caused it follows.
 pub const DISCARDED: &str = "EXECABORT Transaction discarded because of: ";
+/// The start of an error whose own code would make a client library resend a pipeline that has written. That error follows, and
+/// gives the whole its class.
+pub const NOT_EXECUTED: &str = "ERR not executed: ";
 /// The remark in the error of a script or transaction that has met a limit, and was undone.
 pub const NOTHING_CHANGED: &str = "Nothing was changed";
 
@@ -140,6 +143,7 @@ pub fn parse_redirect(text: &str) -> Option<(u16, &str)> {
 
 #[cold]
 fn classify(text: &[u8]) -> ErrorClass {
+    let text = text.strip_prefix(NOT_EXECUTED.as_bytes()).unwrap_or(text);
     let mut parts = text.splitn(2, u8::is_ascii_whitespace);
     let code = parts.next().unwrap_or_default();
     let message = parts.next().unwrap_or_default();

@@ -35,7 +35,8 @@ pub use decode::{CommandDecoder, Limits, ProtocolError, Status};
 pub use effect::{Effect, EffectRule, Effects};
 pub use encode::{DoubleText, Protocol, ReplyWriter, error_reply, write_command};
 pub use error_class::{
-    DISCARDED, ErrorClass, NOTHING_CHANGED, Rejection, discard_cause, parse_moved, parse_redirect,
+    DISCARDED, ErrorClass, NOT_EXECUTED, NOTHING_CHANGED, Rejection, discard_cause, parse_moved,
+    parse_redirect,
 };
 pub use glob::{Glob, GlobProgress};
 pub use platform::is_portable;

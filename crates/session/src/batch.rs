@@ -10,7 +10,7 @@
 //! - The commands that the host has are one step, and all commands before that step are answered.
 //! - No command of the hub or the meta group stands between two entries, or behind one.
 
-mod gap;
+pub(crate) mod gap;
 mod reads;
 mod unchanged;
 mod writes;

@@ -293,12 +293,11 @@ impl Hub {
     }
 
     /// Called when the hub starts to follow a leader term, which may be the same term on a new link.
-    fn term_started(&mut self, partition: u16, clients: &mut impl HubClients) {
+    fn term_started(&mut self, partition: u16) {
         self.waits.term_changed(partition);
         self.renew_trust(partition);
         self.resume_publications(partition);
         self.resume_order(partition);
-        self.end_moved_shard_channels(partition, clients);
         self.has_changes = true;
     }
 

@@ -4,6 +4,10 @@
 /// its connections, and a new leader is elected in less.
 pub const LANE_SILENCE_US: u64 = 600_000;
 
+/// How long a command waits for a partition that shows no progress, µs. An error must arrive well within the 5 s after which
+/// redis-py and go-redis resend a command, and a failover takes far less.
+pub const DEADLINE_US: u64 = 3_500_000;
+
 /// A link: one worker of one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId {

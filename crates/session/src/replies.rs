@@ -135,6 +135,9 @@ pub(crate) struct ReplyQueue {
     expected_bytes_max: usize,
     /// That limit once the session has sent a write that returns data.
     returned_bytes_max: usize,
+    /// The number of writes and publications of the [present pipeline](crate::session::resends) that have a ticket and were not
+    /// refused.
+    pub(crate) writes: usize,
 }
 
 impl Default for ReplyQueue {
@@ -148,6 +151,7 @@ impl Default for ReplyQueue {
             large_reply_bytes: FIRST_REPLY_BYTES,
             expected_bytes_max: EXPECTED_BYTES_MAX,
             returned_bytes_max: EXPECTED_BYTES_MAX,
+            writes: 0,
         }
     }
 }
@@ -243,6 +247,7 @@ impl ReplyQueue {
         if asked.spec.command.may_return_data() && asked.spec.command != Command::Exec {
             self.expect_data();
         }
+        self.writes += usize::from(asked.spec.is_write);
         self.waiting.push_back(Waiting { asked: Some(asked), reply: None });
         self.last_ticket()
     }
@@ -273,7 +278,12 @@ impl ReplyQueue {
     /// Returns the newest ticket.
     pub(crate) fn last_ticket(&self) -> Ticket {
         // Wraps if no ticket has been issued yet; callers that add one then get ticket 0.
-        Ticket((self.first + self.waiting.len() as u64).wrapping_sub(1))
+        Ticket(self.next_ticket().0.wrapping_sub(1))
+    }
+
+    /// Returns the ticket that the next command will get.
+    pub(crate) fn next_ticket(&self) -> Ticket {
+        Ticket(self.first + self.waiting.len() as u64)
     }
 
     /// Returns the ticket of the newest unanswered command. Meaningful only if there is one.
@@ -323,6 +333,8 @@ impl ReplyQueue {
     /// Undoes the last [`Self::expect_one`]. Nothing may have been queued since.
     pub(crate) fn cancel_expected_reply(&mut self) {
         let last = self.waiting.pop_back();
+        self.writes -=
+            usize::from(last.as_ref().and_then(|last| last.asked).is_some_and(|asked| asked.spec.is_write));
         debug_assert!(
             last.is_some_and(|last| last.reply.is_none()),
             "only what is not answered can be taken back"

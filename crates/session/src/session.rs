@@ -26,6 +26,7 @@ mod input;
 pub(crate) mod lease;
 pub(crate) mod pending_reads;
 mod redirection;
+pub(crate) mod resends;
 
 pub use host::{Host, RingfortQuery};
 pub use input::HeldCommands;
@@ -46,6 +47,7 @@ use crate::replies::room::RoomState;
 use crate::replies::unread::Flow;
 use crate::replies::{ReplyQueue, pushes};
 use crate::{Slots, Ticket};
+use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{CommandDecoder, CommandSpec, Protocol};
 use ringfort_wire::MetaChange;
 use std::collections::BTreeMap;
@@ -233,6 +235,7 @@ pub struct Session {
     pub(crate) roaming: script::roaming::Roaming,
     pub(crate) publishers: Publishers,
     pub(crate) batch: Batch,
+    pipeline: resends::Pipeline,
     /// The commands queued since MULTI; `None` outside a transaction.
     pub(crate) multi: Option<Box<Transaction>>,
     /// The command whose pieces are being executed. One of them is unanswered, or is the next command in `input`.
@@ -287,6 +290,7 @@ impl Session {
             roaming: Default::default(),
             publishers: Publishers::default(),
             batch: Batch::default(),
+            pipeline: Default::default(),
             multi: None,
             divided: None,
             watched: Watched::default(),
@@ -345,6 +349,8 @@ impl Session {
         }
         self.buffers = Buffers::Used;
         self.connection.clients.stats().received(bytes.len());
+        // This comes first, because it asks whether the last read has left input behind.
+        self.follow_pipeline(bytes.len());
         self.notice_input(bytes.len());
         self.input_marks.received += bytes.len();
         self.input.extend_from_slice(bytes);
@@ -427,6 +433,9 @@ impl Session {
     pub fn process_signals(&mut self) {
         if self.connection.is_killed() {
             self.is_disconnected = true;
+        }
+        if self.connection.record.is_cut_off.load(Relaxed) {
+            self.disconnect_after_writes();
         }
         if self.connection.record.admission.take_revoked() {
             self.handle_revocation();

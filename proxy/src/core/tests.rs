@@ -651,7 +651,7 @@ impl Sim {
                 _ => None,
             }));
             for (asked, reply) in &client.history {
-                let text = String::from_utf8_lossy(reply);
+                let text = String::from_utf8_lossy(reply).replace(ringfort_resp::NOT_EXECUTED, "");
                 match asked {
                     Asked::Append { key, token } => {
                         later.remove(&token[..]);
@@ -679,13 +679,13 @@ impl Sim {
                             check_value(key, &String::from_utf8_lossy(element), own.get(&key[..]), &later);
                         }
                     }
-                    Asked::MGet { .. } => assert!(text.starts_with("-CLUSTERDOWN"), "{text}"),
+                    Asked::MGet { .. } => assert!(is_failed_read(&text), "{text}"),
                     Asked::Echo(word) => {
                         assert!(text.contains(word), "{text} is not the reply to ECHO {word}")
                     }
                     Asked::Del => assert!(text == ":3\r\n" || text.starts_with('-'), "{text}"),
                     Asked::DbSize => {
-                        assert!(text.starts_with(':') || text.starts_with("-CLUSTERDOWN"), "{text}")
+                        assert!(text.starts_with(':') || is_failed_read(&text), "{text}")
                     }
                 }
             }
@@ -697,8 +697,13 @@ impl Sim {
     }
 }
 
+/// Whether a read has timed out, or was refused behind a command that has.
+fn is_failed_read(text: &str) -> bool {
+    text.starts_with("-CLUSTERDOWN") || text.starts_with("-TRYAGAIN") && text.contains("in time")
+}
+
 fn check_value(key: &str, text: &str, own: Option<&Vec<&str>>, later: &BTreeSet<&str>) {
-    if text.starts_with("-CLUSTERDOWN") {
+    if is_failed_read(text) {
         return;
     }
     for token in own.into_iter().flatten() {

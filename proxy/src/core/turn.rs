@@ -24,6 +24,7 @@ impl Proxy {
         if self.next_sweep_us <= now_us {
             self.next_sweep_us = now_us + SWEEP_US;
             for (p, origin, failure) in self.upstream.sweep() {
+                self.coordinator.note_timeout(p, now_us);
                 self.deliver_failure(p, origin, failure);
             }
             self.coordinator.held_slots.expire(now_us);

@@ -20,6 +20,8 @@ pub(super) const FAILING_DEADLINES: u64 = 6;
 /// scripts could starve it.
 const YIELDS_MAX: u8 = 3;
 const DOUBLINGS_MAX: u8 = 5;
+/// How long a missed deadline refuses the transactions of its partition, µs. All that wait for it come by in that time.
+const REFUSAL_US: u64 = 100_000;
 
 /// How long a transaction may execute.
 pub(super) fn time_limit_ms(map: &ClusterMap) -> u64 {
@@ -81,6 +83,18 @@ impl Coordinator {
         self.stop_us = self.stop_us.min(now_us + self.deadline_us);
     }
 
+    /// Records that a request to a partition has missed its deadline. One whose disks hang still answers signs of life, so its
+    /// transactions would otherwise start again and again, until their clients resend them.
+    pub(crate) fn note_timeout(&mut self, p: u16, now_us: u64) {
+        if let Some(partition) = self.partitions.get_mut(usize::from(p)) {
+            partition.refused_until_us = now_us + REFUSAL_US;
+        }
+    }
+
+    pub(super) fn has_timed_out(&self, p: PartitionId) -> bool {
+        self.environment.now_us < self.partitions[usize::from(p.0)].refused_until_us
+    }
+
     /// Returns the transaction if its next attempt may start now. Otherwise it waits, or is refused.
     pub(super) fn admit(&mut self, mut transaction: Transaction) -> Option<Transaction> {
         let now_us = self.environment.now_us;
@@ -133,6 +147,9 @@ impl Coordinator {
         if has_lasted(deadlines.suspended_since_us, self.deadline_us)
             && let Some(p) = plan.partitions().find(|p| self.partitions[usize::from(p.0)].is_down)
         {
+            return Some(error_reply(Failure::NotExecuted.text(p.0)));
+        }
+        if let Some(p) = plan.partitions().find(|p| self.has_timed_out(*p)) {
             return Some(error_reply(Failure::NotExecuted.text(p.0)));
         }
         // Only a transaction that has waited for a sweep can rely on the list of lost partitions.

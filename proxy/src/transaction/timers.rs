@@ -71,7 +71,8 @@ impl Coordinator {
                 attempt.is_taking_holds()
                     && asked_us.is_some_and(|us| us + deadlines.stretched(KEEP_ALIVE_US) <= now_us)
             };
-            let suspect = attempt.partitions().find(|p| !is_reachable(*p) || is_silent(*p));
+            let suspect =
+                attempt.partitions().find(|p| !is_reachable(*p) || is_silent(*p) || self.has_timed_out(*p));
             let is_behind_long = self.held_slots.first_of(attempt.awaited_slots(&transaction.plan)).is_some();
             // The attempt's other holds would delay their clients as long, and an execution would use up its time.
             let yields = is_behind_long && deadlines.may_yield()

@@ -173,7 +173,7 @@ impl World {
                     self.channels.received_us[s] = self.now;
                     self.report.messages += 1;
                 }
-                // An error, or a forced unsubscribe from a shard channel.
+                // An error.
                 _ => goes = true,
             }
         }

@@ -257,7 +257,8 @@ impl World {
 
     /// Checks that without faults, a request that was sent at `invoke` has neither failed nor waited for long.
     pub(super) fn check_unnoticed(&self, error: Option<&str>, invoke: u64) -> Result<(), String> {
-        let failures = ["TRYAGAIN", "CLUSTERDOWN", "CLOSED", "ERR outcome unknown"];
+        let failures =
+            ["TRYAGAIN", "CLUSTERDOWN", "CLOSED", "ERR outcome unknown", ringfort_resp::NOT_EXECUTED];
         // A write behind a failed one is judged by the cause, which may be the budget of a script.
         let error = error
             .map(|error| error.split_once("an earlier write has failed: ").map_or(error, |(_, cause)| cause));

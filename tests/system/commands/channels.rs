@@ -72,12 +72,17 @@ fn subscribers_stay_and_miss_nothing_through_a_hand_over_and_a_planned_stop() {
     let info = publishers[1].call("INFO");
     assert!(info.contains("pubsub_clients:1\r\n") && info.contains("pubsub_patterns:1\r\n"), "{info}");
 
-    let mut sharded = cluster.node_client(first);
-    assert_eq!(moved_to(&publishers[1].call(&ssubscribe)), Some(cluster.addresses[first].client));
-    assert!(sharded.call(&ssubscribe).ends_with(":1\r\n"));
+    let mut sharded = [first, other].map(|n| cluster.node_client(n));
+    assert_eq!(
+        moved_to(&publishers[1].call(&format!("SPUBLISH {NEWS} m"))),
+        Some(cluster.addresses[first].client)
+    );
+    sharded.iter_mut().for_each(|subscriber| assert!(subscriber.call(&ssubscribe).ends_with(":1\r\n")));
     let large = "x".repeat(1 << 20);
-    assert_eq!(publishers[0].call(&format!("SPUBLISH {NEWS} {large}")), ":1\r\n");
-    assert!(sharded.reply() == text(&["smessage", NEWS, &large]));
+    assert_eq!(publishers[0].call(&format!("SPUBLISH {NEWS} {large}")), ":2\r\n");
+    sharded
+        .iter_mut()
+        .for_each(|subscriber| assert!(subscriber.reply() == text(&["smessage", NEWS, &large])));
 
     let partition = cluster.options.partitions - 1;
     assert_eq!(publishers[0].call(&format!("RINGFORT TRANSFER {partition} n{}", transferee + 1)), "+OK\r\n");
@@ -85,7 +90,10 @@ fn subscribers_stay_and_miss_nothing_through_a_hand_over_and_a_planned_stop() {
         publish_across(&mut publishers, &mut subscribers, "hand-over", || ());
         if cluster.leader_of(NEWS) == transferee { Ok(()) } else { Err("not yet".to_owned()) }
     });
-    assert_eq!(sharded.reply(), format!("*3\r\n$12\r\nsunsubscribe\r\n$9\r\n{NEWS}\r\n:0\r\n"));
+    assert_eq!(publishers[0].call(&format!("SPUBLISH {NEWS} moved")), ":2\r\n");
+    for mut subscriber in sharded {
+        assert_eq!(subscriber.reply(), text(&["smessage", NEWS, "moved"]));
+    }
     publish_across(&mut publishers, &mut subscribers, "stop", || cluster.stop_node(transferee));
 
     assert_eq!(publishers[0].call("CLIENT KILL TYPE pubsub"), ":1\r\n");

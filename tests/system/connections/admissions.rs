@@ -57,9 +57,12 @@ fn a_node_that_was_cut_off_revokes_whom_it_admitted_after_the_change() {
     set_password(&mut admin, "secret");
     let mut after = cluster.node_client(0);
     assert_eq!(after.call("PING"), "+PONG\r\n");
-    for command in ["MULTI", "MONITOR", "SUBSCRIBE channel"] {
+    for command in ["MULTI", "MONITOR"] {
         assert!(after.call(command).starts_with("-CLUSTERDOWN "), "{command}");
     }
+    let mut subscriber = cluster.node_client(0);
+    subscriber.send(b"SUBSCRIBE channel\r\n").expect("it is open");
+    assert_eq!(subscriber.rest(), "");
 
     // A new proxy asks the first node of the config file first, and that node still has the old map.
     cluster.stop_proxy();

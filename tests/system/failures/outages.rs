@@ -2,7 +2,8 @@
 
 use crate::support::client::{Client, wait_for_part};
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::wait::{eventually, starts_with};
+use crate::support::wait::{contains, eventually, starts_with};
+use rustix::process::Signal;
 
 /// Two nodes with one copy of each partition, and the node that has the last partition.
 fn two_nodes() -> (Cluster, usize) {
@@ -29,9 +30,7 @@ fn no_command_answers_like_an_empty_server_without_a_majority() {
     assert_eq!(client.call("RPUSH jobs one"), ":1\r\n");
     cluster.wait_until_equal();
     // INFO in a transaction shows what the leaders have reported.
-    eventually("the proxy knows the count", START, || {
-        crate::support::wait::contains(client.exec("INFO keyspace"), "db0:keys=1,")
-    });
+    eventually("the proxy knows the count", START, || contains(client.exec("INFO keyspace"), "db0:keys=1,"));
     (0..2).for_each(|n| cluster.kill(n));
     wait_for_part(
         &mut port,
@@ -96,4 +95,25 @@ fn messages_that_die_with_their_proxy_disconnect_only_their_subscribers() {
     subscribers.into_iter().for_each(|mut subscriber| assert_eq!(subscriber.rest(), ""));
     assert_eq!(port.call("PUBLISH other 2"), ":1\r\n");
     assert!(unrelated.reply().contains("message"));
+}
+
+#[test]
+fn a_subscription_waits_for_the_end_of_an_outage() {
+    let mut cluster = Cluster::start(Options::default());
+    (0..2).for_each(|n| cluster.node(n).signal(Signal::STOP));
+    let subscribe = |cluster: &Cluster, command: &str| {
+        let mut client = cluster.client();
+        client.send(format!("{command} news\r\n").as_bytes()).expect("it is open");
+        client
+    };
+    let commands = ["SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE"];
+    // These wait for the leaders, and the later ones for the access lease.
+    let early = commands.map(|command| subscribe(&cluster, command));
+    wait_for_part(&mut cluster.client(), "GET k", "reaches too few nodes");
+    let late = commands.map(|command| subscribe(&cluster, command));
+    assert_eq!(starts_with(cluster.client().call("GET k"), "-CLUSTERDOWN"), Ok(()));
+    (0..2).for_each(|n| cluster.node(n).signal(Signal::CONT));
+    for mut subscriber in early.into_iter().chain(late) {
+        assert_eq!(contains(subscriber.reply(), "subscribe\r\n$4\r\nnews\r\n:1"), Ok(()));
+    }
 }

@@ -58,3 +58,32 @@ fn a_node_serves_its_proxy_port_while_its_disk_stalls_and_survives_a_crash_in_th
     cluster.wait_until_equal();
     assert_eq!(cluster.client().call("GET k"), "$1\r\n3\r\n");
 }
+
+#[test]
+fn writes_are_answered_on_every_port_while_all_disks_hang() {
+    let mut cluster =
+        Cluster::prepare(Options { failpoints: true, durability: "fsync", workers: 1, ..Options::default() });
+    (0..3).for_each(|n| control(&cluster, n, ""));
+    cluster.start_all();
+    let leader = cluster.leader_of("k");
+    let transaction = "MULTI\r\nINCR a\r\nINCR b\r\nEXEC";
+    let mut clients = [
+        (cluster.node_client(leader), "INCR k", 1),
+        (cluster.client(), "INCR k", 1),
+        (cluster.client(), transaction, 4),
+    ];
+    (0..3).for_each(|n| control(&cluster, n, SYNCS_HANG));
+    (0..3).for_each(|n| wait_until_control_is_read(&cluster, n));
+    for (client, lines, _) in &mut clients {
+        client.send(format!("{lines}\r\n").as_bytes()).expect("it is open");
+    }
+    for (mut client, lines, count) in clients {
+        let replies: String = (0..count).map(|_| client.reply()).collect();
+        assert!(
+            replies.contains("-ERR outcome unknown") || replies.contains("not executed"),
+            "{lines}: {replies}"
+        );
+    }
+    (0..3).for_each(|n| control(&cluster, n, ""));
+    cluster.wait_until_serving();
+}

@@ -3,12 +3,11 @@
 //! A proxy keeps each request until it is answered, and can resend it. On this port nobody else has a copy.
 
 use crate::shard::{Access, Origin};
+use ringfort_session::link::DEADLINE_US;
 use ringfort_wire::GroupId;
 use ringfort_wire::map::split::{splits_of, with_splits, without_splits};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Longest wait of a command, µs. The same as a proxy's default deadline.
-const WAIT_US: u64 = 5_000_000;
 /// Bytes of waiting commands at which a worker refuses further ones.
 const BYTES_MAX: usize = 64 << 20;
 
@@ -124,7 +123,7 @@ impl DeferredCommands {
         let mut expired = Vec::new();
         for (to, part) in self.queues.iter_mut().flat_map(|(to, queue)| queue.parts().map(|part| (to, part)))
         {
-            while let Some(late) = part.pop_front_if(|command| command.since_us + WAIT_US <= now_us) {
+            while let Some(late) = part.pop_front_if(|command| command.since_us + DEADLINE_US <= now_us) {
                 self.bytes -= late.bytes();
                 expired.push((to.group, late.origin));
             }

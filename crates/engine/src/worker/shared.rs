@@ -75,6 +75,8 @@ pub struct Shared {
     pub workers: u16,
     /// A random id that is chosen at each start.
     pub run_id: u128,
+    /// When a worker last ran a long command as a leader, µs.
+    pub(super) working_us: AtomicU64,
     /// The client port.
     pub client_port: u16,
     /// Most client connections.
@@ -164,6 +166,7 @@ impl Shared {
             store_id,
             workers,
             run_id,
+            working_us: AtomicU64::new(0),
             client_port,
             clients_max,
             worker_ports: None,

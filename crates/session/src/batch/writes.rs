@@ -6,6 +6,7 @@
 //! A pipeline must not meet the limits of a transaction, though. An EXEC that is refused has changed nothing, so its commands
 //! are sent again in shorter ones, and at last one by one. Each then gets its own reply or error.
 
+use super::gap::LONG_WAIT_US;
 use super::{BATCH_BYTES_MAX, Entry, Kind};
 use crate::multi::transaction::WRITING_EXEC;
 use crate::session::{Handed, Pending};
@@ -240,9 +241,11 @@ impl Session {
         let has_reads = self.batch.entries[joined.entries.clone()].iter().any(|entry| !entry.spec.is_write);
         // The silent partition may be needed by a read alone, or may count as lost by now.
         let fails_all = !has_reads && !joined.is_of_cache && self.connection.is_batched();
+        // After a long wait the client has no time for another.
+        let is_late = self.connection.clients.now_us() >= joined.sent_us + LONG_WAIT_US;
         match ErrorClass::of_cause(&String::from_utf8_lossy(&answer[answer.len().min(1)..])) {
             ErrorClass::OutcomeUnknown => self.fail_each(joined.entries, &answer),
-            ErrorClass::ClusterDown if fails_all => self.fail_each(joined.entries, &answer),
+            ErrorClass::ClusterDown if fails_all || is_late => self.fail_each(joined.entries, &answer),
             _ => self.retry_joined(&joined, &answer),
         }
     }

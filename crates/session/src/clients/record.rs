@@ -125,6 +125,8 @@ pub(crate) struct Record {
     pub(crate) is_no_touch: AtomicBool,
     pub(crate) is_resp3: AtomicBool,
     pub(crate) is_killed: AtomicBool,
+    /// Whether the port is cut off, so that the connection is to end once its writes are answered.
+    pub(crate) is_cut_off: AtomicBool,
     /// Set by a [`Drain`](super::Drain), and cleared by the session when it has no write in flight.
     pub(crate) may_have_writes: AtomicBool,
     pub(crate) admission: super::admissions::Admission,

@@ -1,6 +1,7 @@
 //! The role that the Sentinel ports give a node's proxy. Sentinel's clients check it after they connect.
 
 use super::Clients;
+use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::ReplyWriter;
 
 /// What a proxy is to the clients of Sentinel.
@@ -21,12 +22,15 @@ impl SentinelRole {
         clients.role.lock().clone()
     }
 
-    /// Gives a port this role. [`Self::CutOff`] also closes its connections, as CLIENT KILL does.
+    /// Gives a port this role. [`Self::CutOff`] also closes its connections, each when its writes are answered.
     pub fn assign(self, clients: &Clients) {
         let is_cut_off = self == Self::CutOff;
         *clients.role.lock() = self;
         if is_cut_off {
-            clients.records().iter().for_each(|record| clients.kill(record));
+            for record in clients.records() {
+                record.is_cut_off.store(true, Relaxed);
+                clients.signal(&record);
+            }
         }
     }
 

@@ -154,9 +154,17 @@ pub(crate) fn is_publication(spec: &CommandSpec) -> bool {
     matches!(spec.command, Command::Publish | Command::SPublish)
 }
 
+/// How long a subscription waits for the end of an outage, µs. Then its connection closes, because libraries subscribe once on
+/// each connection, and would never hear anything after an error.
+pub(crate) const SUBSCRIBE_WAIT_US: u64 = 30_000_000;
+
+pub(crate) fn is_subscribe(spec: &CommandSpec) -> bool {
+    matches!(spec.command, Command::Subscribe | Command::PSubscribe | Command::SSubscribe)
+}
+
 pub(crate) fn is_subscription(spec: &CommandSpec) -> bool {
-    use Command::{PSubscribe, PUnsubscribe, SSubscribe, SUnsubscribe, Subscribe, Unsubscribe};
-    matches!(spec.command, Subscribe | PSubscribe | SSubscribe | Unsubscribe | PUnsubscribe | SUnsubscribe)
+    is_subscribe(spec)
+        || matches!(spec.command, Command::Unsubscribe | Command::PUnsubscribe | Command::SUnsubscribe)
 }
 
 /// Whether the hub answers a command.
@@ -229,7 +237,13 @@ impl Connection {
             Some((me, Slots::One(slot))) if spec.command != Command::SUnsubscribe => {
                 // An unsharded cluster announces one leader for all slots, whose hub reaches every partition.
                 let partition = map.partitions.of(map.implied_tags().shared_slot().unwrap_or(slot));
-                let other = host.leader_of(partition).filter(|leader| *leader != me);
+                // As in Redis Cluster, any replica takes subscribers. Not all libraries follow MOVED when they subscribe again.
+                let is_served = spec.command == Command::SSubscribe
+                    && map
+                        .groups
+                        .get(usize::from(partition.0))
+                        .is_some_and(|group| group.seats.iter().any(|seat| seat.node == *me));
+                let other = host.leader_of(partition).filter(|leader| *leader != me && !is_served);
                 if let Some(address) = other.and_then(|node| map.client_address(node, partition, self.is_tls))
                 {
                     return refuse(&format!("MOVED {} {address}", slot.0));

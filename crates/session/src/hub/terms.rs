@@ -247,7 +247,7 @@ impl Hub {
             self.follow_primaries(partition, last_link, clients);
             // Skip this for a term that is already closed or superseded: nothing can be sent to it.
             if self.leader(partition).is_some() {
-                self.term_started(partition, clients);
+                self.term_started(partition);
             }
             let mut rest = &events[..];
             while let Ok(Some(frame)) = frame::next(rest, Channel::Requests) {

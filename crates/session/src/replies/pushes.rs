@@ -101,8 +101,13 @@ impl Session {
     }
 
     pub(crate) fn disconnect_for(&mut self, why: DisconnectReason) {
-        if !core::mem::replace(&mut self.is_disconnected, true) {
+        if !self.is_disconnected {
             self.connection.clients.all().pushes().count_disconnect(why);
+        }
+        match why {
+            // Under RESP3 a subscriber may write too.
+            DisconnectReason::Missed => self.disconnect_after_writes(),
+            _ => self.is_disconnected = true,
         }
     }
 

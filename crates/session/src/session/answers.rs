@@ -1,13 +1,14 @@
 //! Files the replies of a session's commands, its own and the host's, and counts them for the statistics and the slow
 //! log.
 
+use super::resends::invites_resend;
 use super::{Host, Mode, Pending, Session};
 use crate::clients::hot_keys::Sample;
-use crate::commands::{info, monitor};
+use crate::commands::{info, monitor, pubsub};
 use crate::connection::unauthenticated::Allowance;
 use crate::replies::{self, CommandInfo, recent_args};
 use crate::{Answer, Args, Ticket};
-use ringfort_resp::{Command, CommandSpec, ReplyWriter, error_reply};
+use ringfort_resp::{Command, CommandSpec, NOT_EXECUTED, ReplyWriter, error_reply};
 
 impl Session {
     /// Answers a command that [`Session::next`] returned. A ticket that is already answered is ignored.
@@ -35,6 +36,13 @@ impl Session {
         if !self.pending.is_empty()
             && let Some(pending) = self.pending.remove(&ticket)
         {
+            // The client may never see this error, but has waited for it all the same.
+            if let Answer::Copied([b'-', error @ ..]) = reply
+                && !matches!(pending, Pending::Joined(_))
+                && self.has_waited_long(ticket)
+            {
+                self.notice_error(ticket, error);
+            }
             self.answer_pending(ticket, pending, reply);
             // A final `+OK` takes the fast path, which does not check whether it ends a script that has roamed.
             return self.follow_roaming();
@@ -44,12 +52,18 @@ impl Session {
             Answer::Copied(reply) => reply.strip_prefix(b"-"),
             Answer::Shared(_) => None,
         };
+        let reworded;
+        let mut reply = reply;
         if let Some(error) = error {
             if let Some(ask) = self.ask_in_place_of(ticket, &reply.bytes()) {
                 return self.answer(ticket, &ask);
             }
             self.record_limit(ticket, error);
             self.notice_error(ticket, error);
+            if let Some(other) = self.reword_answer(ticket, error) {
+                reworded = other;
+                reply = Answer::Copied(&reworded);
+            }
         }
         self.notice_flush(error);
         // Check before filing the reply, which advances the queue.
@@ -167,13 +181,18 @@ impl Session {
         self.connection.count_error(spec, error.as_bytes());
         if let Some(spec) = spec {
             self.connection.clients.stats().rejected(spec);
+            // Libraries subscribe once on each connection, and never repeat that after an error.
+            if pubsub::is_subscribe(spec) && self.multi.is_none() && invites_resend(error.as_bytes()) {
+                return self.close();
+            }
             self.notice_refusal(spec, error);
         }
         if let Some(divided) = self.divided.take() {
             return self.refuse_piece(&divided, error);
         }
         if !self.is_silent {
-            self.replies.write(self.connection.protocol(), |w| w.error(error));
+            let prefix = if self.must_reword(error.as_bytes(), None) { NOT_EXECUTED } else { "" };
+            self.replies.write(self.connection.protocol(), |w| w.error(&[prefix, error].concat()));
         }
     }
 

@@ -147,8 +147,8 @@ impl Session {
     #[inline]
     pub fn can_use_fast_path(&self) -> bool {
         let connection = &self.connection;
-        // The fast path does not handle NO-TOUCH, an import, a slow log that records every command, a transaction or a
-        // piece. A command that was put back and due work must go through `next` first.
+        // The fast path does not handle NO-TOUCH, an import, a slow log that records every command, a transaction, a
+        // piece or a gap. A command that was put back and due work must go through `next` first.
         connection.can_use_fast_path()
             && !connection.is_no_touch()
             && connection.import_mark == 0
@@ -157,6 +157,7 @@ impl Session {
             && self.multi.is_none()
             && self.divided.is_none()
             && self.due.is_none()
+            && !self.batch.gap.is_open()
             // The host may overtake earlier commands only under the order `key`, and none of a batch.
             && (self.replies.unanswered() == 0 || !self.is_ordered())
     }

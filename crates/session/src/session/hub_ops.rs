@@ -83,6 +83,7 @@ impl Session {
     pub(crate) fn add_hub_op(&mut self, ticket: Ticket, hub_op: HubOp) {
         if let HubOp::Publish(message) = &hub_op {
             self.executing_bytes += message.held_bytes();
+            self.replies.writes += 1;
         }
         if let HubOp::Subscribe(_, names)
         | HubOp::Unsubscribe(_, names)

@@ -5,8 +5,10 @@
 //! is lost, only the commands with which an operator looks at the process go on.
 
 use crate::commands::auth::{concerns_only_itself, has_form_of_tool_login, is_tool_poll};
+use crate::commands::pubsub;
 use crate::dispatch::Dispatch;
-use crate::{Args, Host, Session};
+use crate::link::DEADLINE_US;
+use crate::{Args, Host, Mode, Session};
 use core::ops::ControlFlow;
 use ringfort_resp::{Command, CommandSpec, Scope};
 
@@ -40,7 +42,14 @@ impl Session {
             return ControlFlow::Continue(None);
         }
         let since_us = *self.lease_wait.since_us.get_or_insert_with(|| clients.now_us());
-        if is_lost && since_us + clients.all().lease_wait_us() <= clients.now_us() {
+        let wait_us = match self.mode {
+            Mode::Proxy if pubsub::is_subscribe(spec) => pubsub::SUBSCRIBE_WAIT_US,
+            // The client may find another node. But closing at once would use up the few reconnections of redis-py.
+            Mode::Node if pubsub::is_subscribe(spec) => DEADLINE_US,
+            _ if self.batch.gap.contains(self.input.len() - start) => 0,
+            _ => clients.all().lease_wait_us(),
+        };
+        if is_lost && since_us + wait_us <= clients.now_us() {
             // The rest of a pipeline has waited as long, and a later command has not.
             if self.start == self.input.len() {
                 self.lease_wait.since_us = None;

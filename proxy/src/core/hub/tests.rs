@@ -189,8 +189,10 @@ fn a_subscription_is_confirmed_when_the_leader_has_it() {
     assert_eq!(bench.read(second), "subscribe c :1 pong ");
     let third = bench.open("SSUBSCRIBE leaderless\nPING");
     bench.wait(2 * SECOND_US, &[0]);
-    let reply = bench.read(third);
-    assert!(reply.starts_with("-CLUSTERDOWN") && reply.ends_with("+PONG"), "{reply}");
+    assert_eq!(bench.read(third), "");
+    // After an error, a library would not subscribe again.
+    bench.wait(30 * SECOND_US, &[0]);
+    assert_eq!(bench.read(third), "cut");
 }
 
 #[test]

@@ -108,7 +108,7 @@ fn a_meta_request_is_answered_when_it_completes() {
     assert_eq!(proxy.take_meta_requests().len(), META_REQUESTS_MAX - 1);
     proxy.turn(2);
     let refused = String::from_utf8_lossy(proxy.client_output(others[META_REQUESTS_MAX - 1])).into_owned();
-    assert!(refused.starts_with("-TRYAGAIN ") && refused.ends_with("$1\r\n0\r\n"), "{refused}");
+    assert!(refused.contains("TRYAGAIN too many") && refused.ends_with("$1\r\n0\r\n"), "{refused}");
 
     // The client whose change is made sees it. A disconnected client and a second outcome do no harm.
     let mut map = testing::map(3, PARTITIONS);

@@ -70,11 +70,7 @@ fn a_stuck_partition_leaves_the_credit_of_its_link_to_others() {
         for client in 0..crowd {
             let replies = quiet.replies(client, if client == 0 { 12 * DEADLINE_US } else { 0 });
             assert_eq!(replies.len(), count);
-            assert!(
-                replies
-                    .iter()
-                    .all(|r| r.starts_with("-CLUSTERDOWN ") || r.starts_with("-ERR outcome unknown"))
-            );
+            assert!(replies.iter().all(|reply| reply.starts_with('-') && reply.contains(" in time")));
         }
         quiet.0.proxy.check_invariants();
     }

@@ -126,3 +126,12 @@ fn large_replies_count_and_their_transaction_waits_for_memory_without_its_slots(
     assert!(bench.clients.all().held() < 1000);
     assert_eq!(bench.wait(1), "Hold 1 #1, Hold 2 #1");
 }
+
+#[test]
+fn a_transaction_does_not_wait_again_for_a_partition_that_has_missed_a_deadline() {
+    let mut bench = Bench::new();
+    bench.begin(PAIR);
+    bench.coordinator.note_timeout(1, 0);
+    let output = bench.answer(Hold, 1, StepAnswer::Lost);
+    assert!(output.contains("-CLUSTERDOWN") && !output.contains("Hold"), "{output}");
+}

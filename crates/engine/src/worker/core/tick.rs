@@ -16,6 +16,8 @@ use crate::shard::{Group, memory};
 const FIRST_CAMPAIGN_TICKS: u64 = 30 / TICK_MS;
 /// Ticks between two checks of expired keys and of the memory limit (100 ms).
 const EXPIRE_TICKS: u64 = 100 / TICK_MS;
+/// Ticks between two searches for clients that have waited too long (200 ms).
+const OVERDUE_TICKS: u64 = 200 / TICK_MS;
 
 impl Core {
     /// Counts the ticks that have elapsed, and returns whether there were any. Call it at [`Self::next_tick_us`],
@@ -111,6 +113,9 @@ impl Core {
         }
         if self.cx.time.is_every(PUBLISH_TICKS) {
             self.check_progress(now)?;
+        }
+        if self.cx.time.is_every(OVERDUE_TICKS) {
+            self.fail_overdue_clients();
         }
         if publishes {
             // Publish the groups before the worker's status. `NodeReport::of` reads them in the opposite order.

@@ -4,9 +4,10 @@
 use super::subscribed_names::{EVERYWHERE, SubscribedName, split_place};
 use crate::Session;
 use crate::clients::DisconnectReason;
+use crate::commands::pubsub::SUBSCRIBE_WAIT_US;
 use crate::hub::split::Factor;
 use crate::hub::{Caller, Hub, HubClients};
-use crate::link::{Failure, LANE_SILENCE_US};
+use crate::link::LANE_SILENCE_US;
 use ringfort_resp::ReplyWriter;
 use ringfort_wire::acl::{Denial, Reason};
 use ringfort_wire::hub::Topic;
@@ -60,7 +61,7 @@ impl Hub {
             return caller.fail(&error, clients);
         }
         self.has_channels = true;
-        let mut change = self.change(caller, self.deadline_us);
+        let mut change = self.change(caller, SUBSCRIBE_WAIT_US);
         let out = &mut ReplyWriter::new(&mut change.reply, session.protocol());
         for name in names {
             if let Some((id, place)) = self.join(caller.client, topic, name) {
@@ -126,12 +127,12 @@ impl Hub {
         out.integer(count as i64);
     }
 
-    /// Returns a partition whose leader has not confirmed the change, if there is one.
-    fn unaware_of(&self, change: &Change) -> Option<u16> {
-        change.places.iter().find_map(|&place| {
+    /// Whether the leaders of all partitions concerned have confirmed the change.
+    fn is_confirmed(&self, change: &Change) -> bool {
+        change.places.iter().all(|&place| {
             let mut partitions = if place == EVERYWHERE { self.all_partitions() } else { place..place + 1 };
-            partitions.find(|&p| {
-                self.leader(p).is_none_or(|(link, _)| self.links.synced(link, place) < change.serial)
+            partitions.all(|p| {
+                self.leader(p).is_some_and(|(link, _)| self.links.synced(link, place) >= change.serial)
             })
         })
     }
@@ -146,16 +147,13 @@ impl Hub {
                 change.caller.answer(b"", clients);
                 continue;
             };
-            match self.unaware_of(&change) {
-                Some(_) if self.now_us < change.deadline_us => self.changes.push(change),
-                // A subscription that times out is rolled back. An unsubscription succeeds anyway, because this hub has
-                // already stopped delivering.
-                Some(partition) if !change.joined.is_empty() => {
-                    for id in change.joined {
-                        self.leave(client, id);
-                    }
-                    session.set_subscriptions(self.subscribed_names.counts_of(client));
-                    change.caller.fail(&Failure::NotExecuted.text(partition), clients);
+            match self.is_confirmed(&change) {
+                false if self.now_us < change.deadline_us => self.changes.push(change),
+                // An unsubscription that times out succeeds anyway, because this hub has already stopped delivering.
+                false if !change.joined.is_empty() => {
+                    session.close();
+                    self.leave_all(client);
+                    change.caller.answer(b"", clients);
                 }
                 _ => {
                     for &id in &change.joined {
@@ -208,31 +206,6 @@ impl Hub {
             self.leave_all(client);
             if let Some(session) = clients.session(client) {
                 session.disconnect_for(DisconnectReason::Missed);
-            }
-        }
-    }
-
-    /// Ends the subscriptions to a partition's shard channels when another node leads it, as Redis Cluster does. Only
-    /// on a node's port.
-    pub(in crate::hub) fn end_moved_shard_channels(&mut self, partition: u16, clients: &mut impl HubClients) {
-        let leader = self.leader(partition).and_then(|(link, _)| self.links.node(link));
-        if self.home.is_none() || leader == self.home.as_ref() {
-            return;
-        }
-        let shards =
-            self.subscribed_names.at(partition).filter(|(_, subscribed)| subscribed.topic == Topic::Shard);
-        let shards: Vec<_> = shards
-            .map(|(id, subscribed)| (id, subscribed.name.to_vec(), subscribed.members.clone()))
-            .collect();
-        for (id, name, members) in shards {
-            for client in members {
-                self.leave(client, id);
-                let Some(session) = clients.session(client) else { continue };
-                let mut push = Vec::new();
-                let out = &mut ReplyWriter::new(&mut push, session.protocol());
-                self.confirm(client, Topic::Shard, "unsubscribe", Some(&name), out);
-                session.push(&push);
-                session.set_subscriptions(self.subscribed_names.counts_of(client));
             }
         }
     }

@@ -3,6 +3,7 @@
 mod gaps;
 mod model;
 mod reads;
+mod resends;
 mod unchanged;
 mod writes;
 
@@ -86,9 +87,10 @@ impl Client {
         self.answer(self.taken.len() - 1, reply)
     }
 
-    /// Takes the output, and returns the first word of each line.
+    /// Takes the output, and returns the first word of each line. `-ERR:TRYAGAIN` stands for a reworded `-TRYAGAIN`.
     fn output(&mut self) -> String {
         let output = String::from_utf8(take_output(&mut self.session)).unwrap();
+        let output = output.replace(ringfort_resp::NOT_EXECUTED, "ERR:");
         output.lines().filter_map(|line| line.split(' ').next()).collect::<Vec<_>>().join(" ")
     }
 }

@@ -62,7 +62,7 @@ fn nothing_overtakes_a_watch() {
 #[test]
 fn a_watch_that_failed_lets_no_transaction_through() {
     let (_, output) = run("WATCH k;MULTI;INCR k;EXEC", &["-TRYAGAIN\r\n"]);
-    assert_eq!(output, "-TRYAGAIN\r\n+OK\r\n+QUEUED\r\n*-1\r\n");
+    assert_eq!(output, "-ERR not executed: TRYAGAIN\r\n+OK\r\n+QUEUED\r\n*-1\r\n");
 }
 
 #[test]

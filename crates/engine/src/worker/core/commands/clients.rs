@@ -24,6 +24,7 @@ use ringfort_session::{
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::request::{CommandBody, Status};
 use ringfort_wire::{GroupId, MetaChange};
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Bytes of input waiting for the turn at which a client's socket is no longer read.
 const SCHEDULED_BYTES_MAX: usize = 64 << 10;
@@ -327,6 +328,21 @@ impl Core {
                 if state.session.is_over() || state.session.drops_input() {
                     self.cx.ports.touched_clients.push(client);
                 }
+            }
+        }
+    }
+
+    /// Answers the clients that would otherwise soon give up, and resend their writes.
+    pub(in crate::worker::core) fn fail_overdue_clients(&mut self) {
+        let working_us = self.cx.shared.working_us.load(Relaxed);
+        for client in self.cx.ports.clients.keys() {
+            if let Some(state) = self.cx.ports.clients.get_mut(client)
+                && state.session.is_overdue(working_us)
+            {
+                state.session.fail_overdue();
+                state.reads = PendingReads::default();
+                state.is_held = false;
+                self.cx.ports.touched_clients.push(client);
             }
         }
     }

@@ -18,7 +18,7 @@ use crate::worker::shared::Shared;
 use ringfort_proxy::forwarder::Forwarder;
 use ringfort_ring::NodeId;
 use ringfort_session::hub::{Hub, HubClients, InternalCommand};
-use ringfort_session::link::LinkId;
+use ringfort_session::link::{DEADLINE_US, LinkId};
 use ringfort_session::random::Random;
 use ringfort_session::slab::Slab;
 use ringfort_session::{Host as _, Session, Ticket};
@@ -27,8 +27,6 @@ use ringfort_wire::hello::Channel;
 use ringfort_wire::{ClusterMap, FrameKind, GroupId, WireError, frame};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Time allowed for a command, µs. The same as a proxy's default.
-const DEADLINE_US: u64 = 5_000_000;
 /// This node's number in the hub's in-process links. The forwarder's connections to this node use another number.
 const HOME: usize = 0;
 

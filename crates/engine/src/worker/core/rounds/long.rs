@@ -22,6 +22,7 @@ use crate::worker::core::{Context, Hubs};
 use crate::worker::ports::PortTable;
 use ringfort_wire::working::Working;
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The longest share of one turn, µs. A stall of the process must not be followed by a long turn.
 const SHARE_US_MAX: u64 = 10_000;
@@ -302,6 +303,9 @@ impl Rounds {
                     || group.raft().awaits_bulk()
                     || waits_for_long_read())
         };
+        if cx.groups.iter().any(|group| is_working(&group) || group.has_announced()) {
+            cx.shared.working_us.store(cx.clients.now_us(), Relaxed);
+        }
         for group in cx.groups.iter().filter(is_working) {
             if let Some(partition) = group.id().partition() {
                 cx.ports.report_working(partition, group.overdue_script(), group.is_script_killable());

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn the_writes_that_had_arrived_behind_a_failed_one_are_refused_and_the_reads_go_on() {
-    for failure in [Failure::NotExecuted, Failure::Unknown] {
+    for (failure, refusal) in [(Failure::NotExecuted, "TRYAGAIN"), (Failure::Unknown, "ERR:TRYAGAIN")] {
         let client = &mut Client::new();
         assert_eq!(client.send("SET a 1;SET b 1;GET c"), "set a");
         assert_eq!(client.send("DEL d;PING;MULTI;INCR e;EXEC;PUBLISH c m;BLPOP l 0;EVAL s 0;GET f"), "");
@@ -12,10 +12,8 @@ fn the_writes_that_had_arrived_behind_a_failed_one_are_refused_and_the_reads_go_
         client.answer_last(ONE);
         let output = client.output();
         let (_, behind) = output.split_once(' ').unwrap();
-        assert_eq!(
-            behind,
-            "-TRYAGAIN :1 -TRYAGAIN +PONG +OK +QUEUED -EXECABORT -TRYAGAIN -TRYAGAIN -TRYAGAIN :1"
-        );
+        let expected = "-? :1 -? +PONG +OK +QUEUED -EXECABORT -? -? -? :1";
+        assert_eq!(behind, expected.replace('?', refusal));
         assert!(!client.session.has_hub_ops());
         assert_eq!(client.send("SET a 1"), "set a");
     }
@@ -27,7 +25,7 @@ fn a_write_that_arrives_after_the_failure_is_executed_even_while_the_gap_has_com
     assert_eq!([client.send("SET a 1"), client.send("GET b;SET c 1")], ["set a", ""]);
     client.session.answer(client.taken[0], failed(Failure::Unknown).as_bytes());
     assert_eq!([client.send("SET d 1"), client.answer_last(ONE)], ["get b", "set d"]);
-    assert_eq!(client.output(), "-ERR :1 -TRYAGAIN");
+    assert_eq!(client.output(), "-ERR :1 -ERR:TRYAGAIN");
 }
 
 #[test]
@@ -58,7 +56,7 @@ fn a_script_that_has_yet_to_be_loaded_is_refused_with_its_requests() {
         let client = &mut Client::new();
         assert_eq!(client.send(&format!("SET a 1;SET b 1;{script}")), "set a");
         assert_eq!(client.answer_last(&failed(Failure::Unknown)), "");
-        assert_eq!(client.output(), "-ERR -TRYAGAIN -TRYAGAIN");
+        assert_eq!(client.output(), "-ERR -ERR:TRYAGAIN -ERR:TRYAGAIN");
         assert_eq!(client.session.executing_bytes, 0);
     }
 }
@@ -67,7 +65,7 @@ fn a_script_that_has_yet_to_be_loaded_is_refused_with_its_requests() {
 fn a_failed_write_whose_reply_is_dropped_opens_a_gap_too() {
     let client = &mut Client::new();
     assert_eq!(client.send("CLIENT REPLY SKIP;SET a 1;SET b 1"), "set a");
-    assert_eq!([client.answer_last(&failed(Failure::Unknown)), client.output()], ["", "-TRYAGAIN"]);
+    assert_eq!([client.answer_last(&failed(Failure::Unknown)), client.output()], ["", "-ERR:TRYAGAIN"]);
 }
 
 #[test]

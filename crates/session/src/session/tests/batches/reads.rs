@@ -91,7 +91,7 @@ fn a_silent_partition_fails_its_later_reads_at_once_and_no_others() {
     assert_eq!(client.send("GET a;SET b 1;GET a;GET b"), "get a");
     assert_eq!(client.answer_last(&failed(Failure::NotExecuted)), "set b");
     assert_eq!([client.answer_last(OK), client.answer_last(ONE)], ["get b", ""]);
-    assert_eq!(client.output(), "-CLUSTERDOWN +OK -CLUSTERDOWN :1");
+    assert_eq!(client.output(), "-ERR:CLUSTERDOWN +OK -ERR:CLUSTERDOWN :1");
     assert_eq!(client.send("GET a;GET b"), "get a; get b");
 }
 

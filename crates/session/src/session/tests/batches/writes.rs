@@ -86,7 +86,7 @@ fn reads_among_writes_of_unknown_outcome_fail_because_they_could_see_later_ones(
     let client = &mut Client::new();
     assert_eq!(client.send("SET {t}a 1;GET {t}b;SET {t}b 2;GET c"), "[set {t}a, get {t}b, set {t}b]");
     assert_eq!(client.answer_last(&failed(Failure::Unknown)), "get c");
-    assert_eq!(client.output(), "-ERR -TRYAGAIN -ERR");
+    assert_eq!(client.output(), "-ERR -ERR:TRYAGAIN -ERR");
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn a_silent_partition_that_only_a_read_needs_fails_no_write() {
     let down = &failed(Failure::NotExecuted);
     let steps = [down, OK, OK, down, OK, OK, OK].map(|reply| client.answer_last(reply));
     assert_eq!(steps, ["set a", "set b", "get x", "set c", "set d", "set e", ""]);
-    assert_eq!(client.output(), "+OK +OK -CLUSTERDOWN +OK +OK +OK");
+    assert_eq!(client.output(), "+OK +OK -ERR:CLUSTERDOWN +OK +OK +OK");
 }
 
 #[test]
