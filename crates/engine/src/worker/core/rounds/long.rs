@@ -21,7 +21,7 @@ use crate::worker::core::context::groups::Groups;
 use crate::worker::core::{Context, Hubs};
 use crate::worker::ports::PortTable;
 use ringfort_wire::working::Working;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The longest share of one turn, µs. A stall of the process must not be followed by a long turn.
@@ -30,6 +30,8 @@ const SHARE_US_MAX: u64 = 10_000;
 const UNMEASURED_SLICES_MAX: usize = 15;
 /// Most ticks of one turn that count towards a script's age. A pause of the process must not make a short script overdue.
 const DROPPED_TICKS_MAX: u64 = 300 / TICK_MS;
+/// Reports, 100 ms apart, after which a group that commits nothing counts as stalled.
+const STALLED_REPORTS: u8 = 4;
 
 /// The groups that have long work, served round-robin.
 #[derive(Debug, Default)]
@@ -45,6 +47,8 @@ pub(crate) struct LongWork {
     /// Whether postponed groups have taken the whole last turn. They then sit this one out.
     owes_slices: bool,
     pub(super) scripts: ScriptMemory,
+    /// For each group with uncommitted entries, its commit index and the number of reports since that last rose.
+    commits: BTreeMap<u16, (u64, u8)>,
 }
 
 impl LongWork {
@@ -293,7 +297,21 @@ impl Rounds {
     /// for a failure.
     pub(crate) fn report_working(&mut self, cx: &mut Context) {
         cx.ports.report_sending();
-        report_waiting_for_slots(cx);
+        let before = std::mem::take(&mut self.long.commits);
+        for group in cx.groups.iter().filter(|group| group.raft().commit_index() < group.raft().last_index())
+        {
+            let (id, commit) = (group.id().0, group.raft().commit_index());
+            let reports = before
+                .get(&id)
+                .filter(|(then, _)| *then == commit)
+                .map_or(0, |(_, reports)| reports.saturating_add(1));
+            self.long.commits.insert(id, (commit, reports));
+        }
+        // No hold can end while the disks hang, and its waiters need their errors before their clients resend.
+        let commits = |group: &Group| {
+            self.long.commits.get(&group.id().0).is_none_or(|(_, reports)| *reports < STALLED_REPORTS)
+        };
+        report_waiting_for_slots(cx, commits);
         let is_working = |group: &&Group| {
             let waits_for_long_read = || self.long.has_work() && group.long_read_waits_since().is_some();
             group.raft().is_leader()
@@ -303,7 +321,7 @@ impl Rounds {
                     || group.raft().awaits_bulk()
                     || waits_for_long_read())
         };
-        if cx.groups.iter().any(|group| is_working(&group) || group.has_announced()) {
+        if cx.groups.iter().any(|group| is_working(&group) || group.has_announced() && commits(group)) {
             cx.shared.working_us.store(cx.clients.now_us(), Relaxed);
         }
         for group in cx.groups.iter().filter(is_working) {
@@ -330,13 +348,17 @@ fn begin_long_reads(cx: &mut Context, now: Now) {
 }
 
 /// Reports to the proxies that their requests wait for a slot. They would otherwise take the silence for a failure.
-fn report_waiting_for_slots(cx: &mut Context) {
-    for group in cx.groups.iter_mut().filter(|group| group.has_announced()) {
+fn report_waiting_for_slots(cx: &mut Context, commits: impl Fn(&Group) -> bool) {
+    for group in cx.groups.iter_mut().filter(|group| group.has_announced() && commits(group)) {
         let Some(partition) = group.id().partition() else { continue };
         let links = cx.ports.links.keys();
         group.report_long_holds(partition, &links, |link, report| cx.ports.report_holds(link, report));
     }
-    for group in cx.groups.iter().filter(|group| group.has_transactions() && group.raft().is_leader()) {
+    for group in cx
+        .groups
+        .iter()
+        .filter(|group| group.has_transactions() && group.raft().is_leader() && commits(group))
+    {
         // One report keeps a whole lane waiting.
         let mut links = Vec::new();
         for origin in group.waiting_for_slots() {
