@@ -3,6 +3,7 @@
 use super::{OUTPUT_PAUSE_BYTES, Session};
 use crate::clients::ClientMemory;
 use crate::{Args, Ticket};
+use ringfort_resp::NOTHING_CHANGED;
 
 /// A command or transaction up to this size is never refused for its size.
 const SMALL_COMMAND_BYTES: usize = 1 << 20;
@@ -103,10 +104,11 @@ impl Session {
         }
         self.is_silent = self.connection.take_silence();
         let mib = bytes_max.max(SMALL_COMMAND_BYTES) >> 20;
-        self.reject(
-            spec,
-            &format!("OOM this server has memory for a command or transaction of only {mib} MiB now"),
+        // One Redis would have taken the command, so the last words also stop the writes behind it.
+        let error = format!(
+            "OOM this server has memory for a command or transaction of only {mib} MiB now. {NOTHING_CHANGED}"
         );
+        self.reject(spec, &error);
         true
     }
 
