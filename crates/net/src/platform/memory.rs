@@ -2,7 +2,7 @@
 
 use crate::process::MemoryScope;
 use ringfort_resp::is_portable;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The machine's memory in bytes, or the lowest limit of this process's cgroups; `None` if it is unknown.
 pub(crate) fn machine_memory() -> Option<u64> {
@@ -14,14 +14,7 @@ pub(crate) fn machine_memory() -> Option<u64> {
 
 /// Who else may use the [`machine_memory`].
 pub(crate) fn memory_scope() -> MemoryScope {
-    let cgroup = (!is_portable()).then(|| linux_memory(&read)?.cgroup).flatten();
-    let Some(cgroup) = cgroup else { return MemoryScope::Machine };
-    let processes = read(&cgroup.join("cgroup.procs")).unwrap_or_default();
-    if processes.trim().parse() == Ok(std::process::id()) {
-        MemoryScope::Process
-    } else {
-        MemoryScope::Container
-    }
+    (!is_portable()).then(|| linux_memory(&read)).flatten().map_or(MemoryScope::Machine, |limit| limit.scope)
 }
 
 /// The bytes of this process that are in memory and that no file holds, so that the kernel cannot just drop them.
@@ -42,8 +35,7 @@ fn read(path: &Path) -> Option<String> {
 /// The lowest limit on the memory of this process.
 struct Limit {
     bytes: u64,
-    /// The folder of the cgroup that shows the limit; `None` if it is the machine's memory.
-    cgroup: Option<PathBuf>,
+    scope: MemoryScope,
 }
 
 fn linux_memory(read: &dyn Fn(&Path) -> Option<String>) -> Option<Limit> {
@@ -56,27 +48,36 @@ fn linux_memory(read: &dyn Fn(&Path) -> Option<String>) -> Option<Limit> {
             .parse::<u64>()
             .ok()
     };
-    let mut lowest = Limit { bytes: field(Path::new("/proc/meminfo"), "MemTotal:")? << 10, cgroup: None };
+    let mut lowest =
+        Limit { bytes: field(Path::new("/proc/meminfo"), "MemTotal:")? << 10, scope: MemoryScope::Machine };
     let cgroups = read(Path::new("/proc/self/cgroup")).unwrap_or_else(|| "0::/".to_owned());
     for (controllers, cgroup) in cgroups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':')) {
-        let (mount, limits) = match controllers {
+        let (mount, files) = match controllers {
             // Version 2 has one hierarchy, which names no controllers. Above `memory.high` the kernel stalls the process.
-            "" => ("/sys/fs/cgroup", [("memory.max", ""), ("memory.high", "")]),
-            // Under version 1, only `memory.stat` shows a container the limit of a parent.
-            _ if controllers.split(',').any(|name| name == "memory") => (
-                "/sys/fs/cgroup/memory",
-                [("memory.limit_in_bytes", ""), ("memory.stat", "hierarchical_memory_limit ")],
-            ),
+            "" => ("/sys/fs/cgroup", &["memory.max", "memory.high"][..]),
+            _ if controllers.split(',').any(|name| name == "memory") => {
+                ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"][..])
+            }
             _ => continue,
         };
         // The limit of each parent holds too. A container may see only its own cgroup, at the top of the mount.
         for folder in Path::new(cgroup.trim_start_matches('/')).ancestors() {
             let folder = Path::new(mount).join(folder);
-            for (file, name) in limits {
+            for file in files {
                 // Of equal limits the outermost counts, because the most processes share it.
-                if let Some(bytes) = field(&folder.join(file), name).filter(|bytes| *bytes <= lowest.bytes) {
-                    lowest = Limit { bytes, cgroup: Some(folder.clone()) };
+                if let Some(bytes) = field(&folder.join(file), "").filter(|bytes| *bytes <= lowest.bytes) {
+                    let processes = read(&folder.join("cgroup.procs")).unwrap_or_default();
+                    let is_alone = processes.trim().parse() == Ok(std::process::id());
+                    lowest = Limit {
+                        bytes,
+                        scope: if is_alone { MemoryScope::Process } else { MemoryScope::Container },
+                    };
                 }
+            }
+            // Under version 1, only this file shows a container the limit of a parent, which its siblings share.
+            let of_parent = field(&folder.join("memory.stat"), "hierarchical_memory_limit ");
+            if let Some(bytes) = of_parent.filter(|bytes| *bytes < lowest.bytes) {
+                lowest = Limit { bytes, scope: MemoryScope::Container };
             }
         }
     }
@@ -88,6 +89,10 @@ mod tests {
     use super::*;
 
     fn memory(cgroups: &str, limits: &[(&str, &str)]) -> Option<u64> {
+        limit(cgroups, limits).map(|limit| limit.bytes)
+    }
+
+    fn limit(cgroups: &str, limits: &[(&str, &str)]) -> Option<Limit> {
         linux_memory(&|path| match path.to_str()? {
             "/proc/meminfo" => Some("MemTotal:    1000 kB\nMemFree:   5 kB\n".to_owned()),
             "/proc/self/cgroup" => Some(cgroups.to_owned()),
@@ -96,7 +101,6 @@ mod tests {
                 limits.iter().find(|(file, _)| *file == name).map(|(_, limit)| format!("{limit}\n"))
             }
         })
-        .map(|limit| limit.bytes)
     }
 
     #[test]
@@ -118,6 +122,22 @@ mod tests {
             ("memory/memory.stat", "rss 1\nhierarchical_memory_limit 5"),
         ];
         assert_eq!(memory("4:memory:/ecs/task/container", &of_task), Some(5));
+    }
+
+    #[test]
+    fn a_limit_is_shared_unless_its_cgroup_has_only_this_process() {
+        let scope = |limits: &[(&str, &str)]| limit("4:memory:/a/b", limits).unwrap().scope;
+        let own = std::process::id().to_string();
+        let (leaf, alone) = (("memory/a/b/memory.limit_in_bytes", "7"), ("memory/a/b/cgroup.procs", &*own));
+        assert_eq!(scope(&[alone]), MemoryScope::Machine);
+        assert_eq!(scope(&[leaf, alone]), MemoryScope::Process);
+        assert_eq!(scope(&[leaf, ("memory/a/b/cgroup.procs", &format!("1\n{own}"))]), MemoryScope::Container);
+        for parent in [
+            ("memory/a/memory.limit_in_bytes", "7"),
+            ("memory/a/b/memory.stat", "hierarchical_memory_limit 5"),
+        ] {
+            assert_eq!(scope(&[leaf, alone, parent]), MemoryScope::Container);
+        }
     }
 
     #[test]
