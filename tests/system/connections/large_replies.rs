@@ -1,7 +1,10 @@
 //! Writes with replies of several megabytes: every client gets its reply once, and no node keeps many such replies.
 
+use super::limits::start_without_spare_memory;
 use crate::support::client::{Client, encode, encode_line};
 use crate::support::cluster::{Cluster, Options};
+use crate::support::process::Process;
+use ringfort_store::REPLY_BYTES_MAX;
 
 const VALUE_BYTES: usize = 2 << 20;
 
@@ -28,12 +31,15 @@ fn pipeline_getex(mut client: Client) {
 
 #[test]
 fn a_pipeline_of_writes_with_large_replies_is_answered_and_fills_no_node() {
-    let mut cluster = Cluster::start(options());
-    let before = [0, 1, 2].map(|n| cluster.node(n).peak_rss());
+    let mut cluster = Cluster::prepare(options());
+    let nodes = start_without_spare_memory(&mut cluster);
+    let before = nodes.each_ref().map(Process::peak_rss);
     pipeline_getex(cluster.client());
     for (n, before) in before.into_iter().enumerate() {
-        let grown = cluster.node(n).peak_rss() - before;
-        assert!(grown < 150 << 20, "node {n} has grown by {} MiB", grown >> 20);
+        // The pipeline runs as one EXEC after the other. A leader holds the reply that it is making, and the previous one both
+        // for a resend and on its link.
+        let grown = nodes[n].peak_rss() - before;
+        assert!(grown < 3 * REPLY_BYTES_MAX, "node {n} has grown by {} MiB", grown >> 20);
     }
 }
 

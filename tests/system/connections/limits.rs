@@ -37,16 +37,21 @@ fn insist(cluster: &Cluster, is_by_proxy: bool, args: &[&[u8]]) -> Result<String
     })
 }
 
-pub(crate) fn no_link_keeps_the_memory_of_a_large_value() {
-    let mut cluster = Cluster::prepare(Options { has_slow_requests: true, ..Options::default() });
+/// Starts three nodes and a proxy. The nodes' resident memory is only what they use, and none that the allocator keeps.
+pub(super) fn start_without_spare_memory(cluster: &mut Cluster) -> [Process; 3] {
     let nodes = [0, 1, 2].map(|n| {
         let id = format!("n{}", n + 1);
         let mut command = subcommand(["node", "--parent-pipe", "--workers", "1", "--id", &id]);
         command.arg("--config").arg(cluster.config_path()).arg("--data-dir").arg(cluster.node_folder(n));
-        // Otherwise the allocator returns free memory only in the course of later allocations.
         Process::spawn(command.env("MIMALLOC_PURGE_DELAY", "0"), &cluster.folder.0.join(id + ".log"))
     });
     cluster.restart_proxy();
+    nodes
+}
+
+pub(crate) fn no_link_keeps_the_memory_of_a_large_value() {
+    let mut cluster = Cluster::prepare(Options { has_slow_requests: true, ..Options::default() });
+    let nodes = start_without_spare_memory(&mut cluster);
     let before = nodes.each_ref().map(Process::rss);
     // With XX the value passes through all links, but is not stored.
     assert_eq!(
