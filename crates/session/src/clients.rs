@@ -458,7 +458,7 @@ impl Clients {
             return false;
         }
         let total = self.memory_limit.held().fetch_add(held - before, Relaxed) + held - before;
-        total > self.memory_limit.bytes_max() && held > ClientMemory(self).equal_share()
+        total > self.memory_limit.fatal_bytes() && held > ClientMemory(self).equal_share()
     }
 
     /// Every connection, oldest first.

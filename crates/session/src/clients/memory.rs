@@ -46,27 +46,42 @@ struct Books {
     bytes_max: usize,
     /// What the process can spare for its clients now.
     spare_bytes: AtomicUsize,
+    /// What the clients can hold before the process has nothing left.
+    fatal_bytes: AtomicUsize,
 }
 
 impl MemoryLimit {
     /// Creates a limit above which clients are disconnected.
     pub fn new(bytes_max: usize) -> Self {
-        Self(Arc::new(Books { held: 0.into(), bytes_max, spare_bytes: usize::MAX.into() }))
+        Self(Arc::new(Books {
+            held: 0.into(),
+            bytes_max,
+            spare_bytes: usize::MAX.into(),
+            fatal_bytes: usize::MAX.into(),
+        }))
     }
 
     /// Adapts the limit to a process that may use `memory_bytes`, and does use `resident_bytes`.
     pub fn follow_process(&self, memory_bytes: u64, resident_bytes: u64) {
         let [memory, resident] =
             [memory_bytes, resident_bytes].map(|n| usize::try_from(n).unwrap_or(usize::MAX));
-        // Clients may hold twice the limit, so they get only half of what is free.
-        let spare = self.held().load(Relaxed) + memory.saturating_sub(resident) / 2;
-        self.0.spare_bytes.store(spare.clamp(memory / SPARE_RATIO_MAX, memory / SPARE_RATIO_MIN), Relaxed);
+        let (held, free) = (self.held().load(Relaxed), memory.saturating_sub(resident));
+        let (least, most) = (memory / SPARE_RATIO_MAX, memory / SPARE_RATIO_MIN);
+        self.0.spare_bytes.store((held + free / 2).clamp(least, most), Relaxed);
+        // What clients have sent before the limit fell is no reason to disconnect them, as long as it fits.
+        self.0.fatal_bytes.store((held + free).clamp(2 * least, most), Relaxed);
+    }
+
+    /// The total above which clients are disconnected.
+    pub(super) fn fatal_bytes(&self) -> usize {
+        self.0.bytes_max.min(self.0.fatal_bytes.load(Relaxed))
     }
 
     pub(super) fn held(&self) -> &AtomicUsize {
         &self.0.held
     }
 
+    /// The total by which clients are slowed down.
     #[inline]
     pub(super) fn bytes_max(&self) -> usize {
         self.0.bytes_max.min(self.0.spare_bytes.load(Relaxed))

@@ -59,7 +59,8 @@ impl Session {
         if std::mem::replace(&mut marks.decoded, decoded) != decoded {
             marks.decoded_us = now_us;
         }
-        if marks.decoded_us == now_us || undecoded < BEGUN_BYTES {
+        // A client that waits for the host is not slow.
+        if marks.decoded_us == now_us || undecoded < BEGUN_BYTES || self.batch.gap.has_left_input() {
             marks.begun_us = now_us;
         }
         if is_idle || Ticket(marks.next.1) <= self.replies.first_ticket() {
