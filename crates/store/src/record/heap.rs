@@ -249,7 +249,10 @@ impl Heap {
     /// Frees the blocks of up to `max` of the oldest loans, if those have been dropped. Returns whether it freed that many.
     fn end_loans(&mut self, max: usize) -> bool {
         for _ in 0..max {
-            let ended = self.loans.pop_front_if(|(_, loan)| Arc::get_mut(loan).is_some());
+            // A commit drops the oldest loans first, and a rollback the newest. Its copies must take their places, or undoing
+            // the deletion of many keys would double their memory.
+            let has_ended = |(_, loan): &mut (Block, Arc<Loan>)| Arc::get_mut(loan).is_some();
+            let ended = self.loans.pop_front_if(has_ended).or_else(|| self.loans.pop_back_if(has_ended));
             let Some((block, _)) = ended else { return false };
             self.chunks[block.chunk as usize].loans -= 1;
             self.free(block);

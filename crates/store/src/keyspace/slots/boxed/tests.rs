@@ -51,6 +51,23 @@ impl Model {
 }
 
 #[test]
+fn a_rollback_of_deletions_takes_the_places_of_the_deleted_records() {
+    let mut model = Model::new();
+    (0..200).for_each(|_| model.add(20_000));
+    let before = model.records.heap.resident_bytes();
+    let mut log = Vec::new();
+    for (id, _) in core::mem::take(&mut model.expected) {
+        log.push(model.records.take_body(id, Vec::new()));
+        model.records.remove(id);
+    }
+    for body in log.into_iter().rev() {
+        model.add(body.len());
+    }
+    assert!(model.records.heap.resident_bytes() < before + before / 8);
+    model.compact_and_check();
+}
+
+#[test]
 fn memory_returns_after_deletions() {
     for len in [1019, 4120, 20_000, SHARED_BYTES_MIN - 1] {
         let mut model = Model::new();
