@@ -343,7 +343,10 @@ impl Session {
     }
 
     /// Appends bytes received from the client. Afterwards, call [`Session::next`] until it returns `None`.
-    pub fn push_input(&mut self, bytes: &[u8]) {
+    pub fn push_input(&mut self, mut bytes: &[u8]) {
+        if self.input_marks.skipped.is_some() {
+            bytes = self.skip(bytes);
+        }
         if self.is_closing || self.is_disconnected || bytes.is_empty() {
             return;
         }

@@ -124,9 +124,9 @@ fn write_too_much(cluster: &Cluster) -> usize {
 fn a_node_without_maxmemory_stays_within_its_memory_under_many_writers() {
     for (policy, is_refusing) in [("noeviction", true), ("allkeys-lru", false)] {
         let mut cluster = small_node(policy);
-        // The program's own pages belong to its file, and do not count.
-        let of_files = cluster.node(0).peak_rss() - cluster.node(0).anonymous_rss();
         assert_eq!(write_too_much(&cluster) != 0, is_refusing, "{policy}");
+        // The program's own pages belong to its file, and do not count.
+        let of_files = cluster.node(0).file_rss();
         let peak = cluster.node(0).peak_rss() - of_files;
         assert!(peak <= NODE_BYTES, "{policy}: {} MiB", peak / MIB);
         assert_eq!(cluster.client().call("FLUSHALL"), "+OK\r\n");
@@ -142,8 +142,17 @@ fn a_command_whose_copies_would_not_fit_is_refused() {
         client.send(&encode(&[b"SET", b"key", &vec![b'v'; mib * MIB]])).expect("sent");
         client.reply()
     };
-    eventually("a refusal", START, || contains(set(20), "-OOM this server has memory for a command"));
+    eventually("a refusal", START, || contains(set(20), "-OOM this server has no memory for a command"));
     assert_eq!(set(2), "+OK\r\n");
+    // This one is refused before it has arrived, and the connection stays, so no library would repeat the INCR.
+    let value = vec![b'v'; 30 * MIB];
+    let large = encode(&[b"MSET", b"a", &value, b"b", &value, b"c", &value]);
+    client.send(&[encode(&[b"INCR", b"count"]), large, encode(&[b"GET", b"count"])].concat()).expect("sent");
+    let replies = [(); 3].map(|()| client.reply());
+    assert!(
+        replies[0] == ":1\r\n" && replies[1].starts_with("-OOM") && replies[2] == "$1\r\n1\r\n",
+        "{replies:?}"
+    );
 }
 
 #[test]

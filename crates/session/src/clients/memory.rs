@@ -176,6 +176,12 @@ impl ClientMemory<'_> {
         self.0.memory_limit.0.spare_bytes.load(Relaxed) / COMMAND_RATIO
     }
 
+    /// Whether more may arrive of a command that has `bytes` so far. One that runs in pieces needs hardly any copies.
+    pub(crate) fn takes_more_of(self, bytes: usize) -> bool {
+        let spare = self.0.memory_limit.0.spare_bytes.load(Relaxed);
+        bytes <= spare / 2 && self.0.held() <= spare / 8 * 7
+    }
+
     /// Lets the next wait for memory start afresh, if memory is no longer nearly full.
     pub(super) fn handle_freed(self) {
         if self.0.memory.wait_until_us.load(Relaxed) != 0 && !self.is_nearly_full() {

@@ -160,6 +160,7 @@ impl Session {
                 Ok(Status::Complete { consumed }) => self.start += consumed,
                 Ok(Status::Incomplete) => {
                     self.is_starved = true;
+                    self.skip_if_too_large();
                     break;
                 }
                 Err(error) => {

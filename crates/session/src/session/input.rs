@@ -1,9 +1,10 @@
-//! Measures the commands that a session holds, so that its host can leave further ones in the sockets while memory is short.
+//! Bounds the memory of a session's commands. It measures them, so that the host can leave further ones in the sockets, and
+//! refuses one that is too large for the process.
 
 use super::{OUTPUT_PAUSE_BYTES, Session};
+use crate::Ticket;
 use crate::clients::ClientMemory;
-use crate::{Args, Ticket};
-use ringfort_resp::NOTHING_CHANGED;
+use ringfort_resp::{CommandSpec, NOTHING_CHANGED};
 
 /// A command or transaction up to this size is never refused for its size.
 const SMALL_COMMAND_BYTES: usize = 1 << 20;
@@ -46,6 +47,44 @@ pub(super) struct InputMarks {
     answered: usize,
     /// The next value of `answered`, and the first ticket behind it.
     next: (usize, u64),
+    /// The rest of a command that was refused while it was arriving.
+    pub(super) skipped: Option<Box<Skipped>>,
+}
+
+/// Finds the end of a command without keeping any of it.
+#[derive(Debug, Default)]
+pub(super) struct Skipped {
+    /// The arguments whose headers are still to come; `None` within the command's own header.
+    args: Option<usize>,
+    /// The digits so far of the present header.
+    number: usize,
+    /// What is left of the present argument, with its line break.
+    bytes: usize,
+}
+
+impl Skipped {
+    /// Returns what follows the command in `input`; `None` if the command goes on.
+    fn pass<'a>(&mut self, mut input: &'a [u8]) -> Option<&'a [u8]> {
+        loop {
+            let skipped = self.bytes.min(input.len());
+            self.bytes -= skipped;
+            input = &input[skipped..];
+            if self.bytes == 0 && self.args == Some(0) {
+                return Some(input);
+            }
+            match *input.split_off_first()? {
+                digit @ b'0'..=b'9' => {
+                    self.number = self.number.saturating_mul(10).saturating_add(usize::from(digit - b'0'))
+                }
+                b'\n' => {
+                    let number = std::mem::take(&mut self.number);
+                    self.bytes = self.args.map_or(0, |_| number.saturating_add(2));
+                    self.args = Some(self.args.map_or(number, |args| args - 1));
+                }
+                _ => {}
+            }
+        }
+    }
 }
 
 impl Session {
@@ -93,28 +132,86 @@ impl Session {
 
     #[cold]
     fn refuse_large(&mut self, start: usize, bytes: usize) -> bool {
-        let bytes_max = ClientMemory(self.connection.clients.all()).command_bytes_max();
         // A command that was put back has been accepted already.
-        if bytes <= bytes_max || self.is_put_back || self.decoder.args().is_empty() {
+        if bytes <= ClientMemory(self.connection.clients.all()).command_bytes_max() || self.is_put_back {
             return false;
         }
-        let spec = self.connection.look_up(Args::new(&self.decoder, &self.input[start..], 0).get(0));
+        let Some(name) = self.decoder.args().first() else { return false };
+        let spec = self.connection.look_up(&self.input[start..][name.clone()]);
         // EXEC and DISCARD must still end the transaction.
         if spec.is_some_and(|spec| !crate::multi::is_queued(spec)) && self.multi.is_some() {
             return false;
         }
-        self.is_silent = self.connection.take_silence();
-        let mib = bytes_max.max(SMALL_COMMAND_BYTES) >> 20;
+        self.reject_for_memory(spec);
+        true
+    }
+
+    /// Refuses the incomplete command at the end of the input if there is no memory for more of it, and skips its rest.
+    /// Otherwise the client would be disconnected, and its library would resend the writes before that command too.
+    #[inline]
+    pub(super) fn skip_if_too_large(&mut self) {
+        if self.input.len() - self.start > SMALL_COMMAND_BYTES {
+            self.skip_large();
+        }
+    }
+
+    #[cold]
+    fn skip_large(&mut self) {
+        let (command, mut skipped) = (&self.input[self.start..], Box::<Skipped>::default());
+        if ClientMemory(self.connection.clients.all()).takes_more_of(command.len())
+            || skipped.pass(command).is_some()
+        {
+            return;
+        }
+        let name = self.decoder.args().first().and_then(|name| command.get(name.clone()));
+        let spec = name.and_then(|name| self.connection.look_up(name));
+        self.start = self.input.len();
+        self.decoder.reset();
+        self.input_marks.skipped = Some(skipped);
+        self.leave_input_unread();
+        self.reject_for_memory(spec);
+    }
+
+    /// Returns the part of the received `bytes` that follows the skipped command.
+    #[cold]
+    pub(super) fn skip<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
+        let Some(rest) = self.input_marks.skipped.as_mut().and_then(|skipped| skipped.pass(bytes)) else {
+            return &[];
+        };
+        self.input_marks.skipped = None;
+        if rest.is_empty() {
+            // Nothing had arrived behind the command, so what comes later is the client's own decision.
+            self.notice_input(0);
+        }
+        rest
+    }
+
+    fn reject_for_memory(&mut self, spec: Option<&'static CommandSpec>) {
         // One Redis would have taken the command, so the last words also stop the writes behind it.
         let error = format!(
-            "OOM this server has memory for a command or transaction of only {mib} MiB now. {NOTHING_CHANGED}"
+            "OOM this server has no memory for a command or transaction of this size now. {NOTHING_CHANGED}"
         );
+        self.is_silent = self.connection.take_silence();
         self.reject(spec, &error);
-        true
     }
 
     /// Bytes of the commands since MULTI.
     pub(super) fn queued_bytes(&self) -> usize {
         self.multi.as_ref().map_or(0, |multi| multi.held_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Skipped;
+
+    #[test]
+    fn a_skipped_command_ends_at_its_last_byte_however_it_arrives() {
+        let command = b"*3\r\n$3\r\nSET\r\n$0\r\n\r\n$12\r\n*1\r\n$4\r\nPING\r\n";
+        for cut in 0..command.len() {
+            let mut skipped = Skipped::default();
+            assert_eq!(skipped.pass(&command[..cut]), None);
+            assert_eq!(skipped.pass(&[&command[cut..], b"*1"].concat()), Some(&b"*1"[..]));
+        }
     }
 }
