@@ -9,6 +9,7 @@
 //! - The clients that have waited longest come first.
 //! - A client that has no command yet may always send a short one.
 
+use core::cmp::Reverse;
 use ringfort_session::HeldCommands;
 
 /// What a client without commands may send although there is no room.
@@ -68,7 +69,9 @@ impl Intake {
     pub(super) fn begin_turn(&mut self, ready: &mut Vec<u64>, measure: Measure<'_>) {
         if self.is_tight() {
             ready.splice(..0, self.waiting.drain(..));
-            ready.sort_by_cached_key(|client| measure(*client).map(|held| held.decoded_us));
+            // Clients that have waited equally long must not all advance together, or each would hold most of a command.
+            let place = |held: HeldCommands| (held.decoded_us, Reverse(held.arriving_bytes));
+            ready.sort_by_cached_key(|client| measure(*client).map(place));
         }
     }
 
