@@ -41,11 +41,22 @@ pub async fn submit(
 ) -> Result<ClusterMap, String> {
     let mut question = Vec::new();
     frame::put(&mut question, FrameKind::MetaChange, |out| out.extend(change.to_json()));
-    let asker = Asker { directory, map, hello, secret, question, is_in_doubt: Cell::new(false) };
+    let asker = Asker {
+        directory,
+        map,
+        hello,
+        secret,
+        question,
+        is_in_doubt: Cell::new(false),
+        refusal: Cell::new(None),
+    };
     match timeout(time, asker.ask_all()).await {
         Ok(outcome) => outcome,
         Err(_) if asker.is_in_doubt.get() => Err(IN_DOUBT.to_owned()),
-        Err(_) => Err(UNREACHABLE.to_owned()),
+        Err(_) => Err(asker
+            .refusal
+            .take()
+            .map_or_else(|| UNREACHABLE.to_owned(), |why| format!("{UNREACHABLE}, but {why}"))),
     }
 }
 
@@ -58,6 +69,8 @@ struct Asker<'a> {
     question: Vec<u8>,
     /// Whether any attempt so far may have applied the change.
     is_in_doubt: Cell<bool>,
+    /// The last refusal of a link, as for a missing peer secret.
+    refusal: Cell<Option<String>>,
 }
 
 impl Asker<'_> {
@@ -93,6 +106,9 @@ impl Asker<'_> {
                     }
                 }
                 Ok(MetaAnswer::Again) => {}
+                Err(error) if crate::peer::is_refusal(&error) => {
+                    self.refusal.set(Some(format!("node {} has refused the link: {error}", node.id)));
+                }
                 Err(error) => {
                     tracing::debug!(node = %node.id, %error, "a node of the meta group does not answer");
                 }
