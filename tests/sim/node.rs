@@ -6,7 +6,6 @@ use ringfort_engine::clock::{Clock, Now};
 use ringfort_engine::log::{LastStop, LogOptions};
 use ringfort_engine::shard::Group;
 use ringfort_engine::shard::limits::Limits;
-use ringfort_engine::shard::memory::resident::{Governor, Sample};
 use ringfort_engine::shard::raft::TICK_MS;
 use ringfort_engine::worker::{
     Core, Job, JobDone, MetaVote, Shared, WorkerMessage, WorkerOptions, worker_of,
@@ -197,11 +196,6 @@ impl Node {
         ));
         shared.set_map(map);
         shared.set_kept(map.epoch);
-        // A node without memory for a second state drops the old one before it installs a snapshot. Without a budget, that is
-        // all that the shortage changes.
-        if options.limits.restores_at_once == 0 && options.memory.is_none() && seed.is_multiple_of(2) {
-            shared.observe_memory(&mut Governor::default(), Sample { now_ms: 0, resident: 1, limit: 1 });
-        }
         // A real node of a cache has no note of its progress in these cases.
         let lacks_note = self.last_stop == LastStop::Machine || self.had_limited_vote;
         if map.empties_lost_partitions() && self.has_lived && lacks_note {

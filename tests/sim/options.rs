@@ -530,6 +530,7 @@ impl Options {
             // Derived instead of drawn, because another draw would change what existing seeds do.
             turn_steps: if large_reply_bytes.is_multiple_of(2) { 1 } else { 8 },
             restores_at_once: if large_reply_bytes.is_multiple_of(3) { 0 } else { usual.restores_at_once },
+            restored_bytes: if queue_bytes.is_multiple_of(2) { usual.restored_bytes } else { 0 },
         }
     }
 
@@ -560,6 +561,7 @@ impl Options {
             seed_log_bytes: 0,
             snapshot_step_bytes: 1,
             restores_at_once: 0,
+            restored_bytes: 0,
             reply_room_bytes: 1,
             large_reply_bytes: 64,
             parts_ahead: 1,

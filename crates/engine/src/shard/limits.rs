@@ -39,6 +39,8 @@ pub struct Limits {
     /// Most incoming snapshots that a worker restores while it receives them. Others wait in their files until they are
     /// complete, and are then restored one at a time.
     pub restores_at_once: usize,
+    /// Most memory for the states that they restore beside the old ones, if the node has that much free.
+    pub restored_bytes: u64,
     /// Bytes of unsent small replies on a proxy's link at which its reads wait and its socket is no longer read.
     pub reply_room_bytes: usize,
     /// Size from which a reply counts as large. A link carries one large read reply at a time.
@@ -64,6 +66,7 @@ impl Limits {
         seed_log_bytes: raft::SEED_LOG_BYTES_MAX,
         snapshot_step_bytes: 64 << 10,
         restores_at_once: 4,
+        restored_bytes: u64::MAX,
         reply_room_bytes: 8 << 20,
         large_reply_bytes: 64 << 10,
         parts_ahead: 3,

@@ -590,7 +590,8 @@ impl Storage {
 /// the present one, so only the time in which there are both needs more memory than the budget has granted.
 fn has_memory_for(cx: &Context, group: &Group, copies: usize) -> bool {
     let bytes = group.store().map_or(0, Store::logical_bytes);
-    (bytes + bytes / 2).saturating_mul(copies as u64) <= cx.shared.memory.resident.free_bytes()
+    let free_bytes = cx.shared.memory.resident.free_bytes().min(cx.options.limits.restored_bytes);
+    (bytes + bytes / 2).saturating_mul(copies as u64) <= free_bytes
 }
 
 /// Reports to Raft whether a snapshot was delivered to `replica`.

@@ -240,11 +240,13 @@ fn a_follower_that_needs_an_entry_that_decayed_gets_a_snapshot() {
 #[test]
 fn a_follower_without_memory_for_two_states_replaces_its_state_at_the_installation() {
     let mut trio = Trio::new();
-    trio.write(0..3);
-    trio.until("equal replicas", Trio::is_equal);
+    let partitions = trio.map.partitions;
+    let keys = (0..u32::MAX).map(|number| number.to_le_bytes().to_vec());
+    let mut keys = keys.filter(|key| GroupId::of(partitions.of(ringfort_testing::slot_of(key))) == GROUP);
+    trio.write_keys(keys.by_ref().take(3));
     let absent = (trio.leader().expect("it wrote") + 1) % 3;
     trio.cut = Some(absent);
-    trio.write(10..14);
+    trio.write_keys(keys.take(4));
     let others: Vec<usize> = (0..3).filter(|n| *n != absent).collect();
     others.iter().for_each(|&n| trio.cores[n].storage.snapshots.wanted.push_back(GROUP.0));
     trio.until("snapshots", |trio| others.iter().all(|&n| trio.group(n).raft().mark_index() > 0));
