@@ -42,7 +42,9 @@ pub fn charges() -> String {
         for level in LEVELS.map(|level| level.max(case.level_min())) {
             for data in &mut all_data {
                 let prepared = case.prepare(data);
-                let charge = Replica::with(level, &prepared.setup).run(&prepared, usize::MAX).charge;
+                let charge = Replica::with(level.min(prepared.level_max), &prepared.setup)
+                    .run(&prepared, usize::MAX)
+                    .charge;
                 write!(text, "{charge} ").expect("a String takes every write");
             }
             text.push_str("| ");

@@ -31,6 +31,8 @@ pub(super) struct Prepared {
     /// The encoded command: the case itself, or a script that sends it.
     pub(super) command: Vec<u8>,
     pub(super) is_direct: bool,
+    /// The highest feature level at which the case can run.
+    pub(super) level_max: u16,
 }
 
 impl Case {
@@ -69,7 +71,10 @@ impl Case {
             true => encode(self.spec.command, &words[1..]),
             false => encode(Command::Eval, [SCRIPT, "1", TAG].map(Vec::from).iter().chain(&words)),
         };
-        Prepared { setup, keys, command, is_direct: self.is_direct }
+        // From level 11 on, only a script that may roam or is in an unsharded database reads all keys. It is charged alike.
+        let reads_all_keys = matches!(self.spec.command, Command::DbSize | Command::Keys | Command::Scan);
+        let level_max = if reads_all_keys { 10 } else { level::NEWEST };
+        Prepared { setup, keys, command, is_direct: self.is_direct, level_max }
     }
 
     /// Expands the case into the command's name and arguments.

@@ -66,7 +66,7 @@ fn every_replica_charges_the_same() {
         let mut data = Data::new(shape, Scale::QUICK);
         for case in Case::all() {
             let prepared = case.prepare(&mut data);
-            let new = || Replica::with(level::NEWEST, &prepared.setup);
+            let new = || Replica::with(prepared.level_max, &prepared.setup);
             let expected = new().run(&prepared, usize::MAX);
             let context = format!("{}, on {shape:?}", case.line);
             let reply = expected.reply.escape_ascii();

@@ -141,7 +141,7 @@ struct Measured {
 
 fn measure(case: &Case, data: &mut Data) -> Measured {
     let prepared = case.prepare(data);
-    let new = || Replica::with(level::NEWEST, &prepared.setup);
+    let new = || Replica::with(prepared.level_max, &prepared.setup);
     let mut replica = new();
     let mut first = replica.run(&prepared, SLICE_STEPS);
     for _ in 1..RUNS {
