@@ -22,7 +22,7 @@ fn with_key() -> (Cluster, String) {
 
 fn subscriber(cluster: &Cluster, node: usize) -> Client {
     let mut client = cluster.node_client(node);
-    contains(client.call("SUBSCRIBE __keyevent@0__:set"), "subscribe").unwrap();
+    contains(client.call("SUBSCRIBE __keyevent@0__:set"), "subscribe").expect("it is confirmed");
     client
 }
 
@@ -51,7 +51,7 @@ fn a_former_leader_refuses_commands_on_all_keys_and_reports_all_events() {
     assert_eq!(early.rest(), "");
     let mut late = [0, 1].map(|node| subscriber(&cluster, node));
     assert_eq!(cluster.client().call(&format!("SET {key} w")), OK);
-    late.iter_mut().for_each(|client| _ = contains(client.reply(), &key).unwrap());
+    late.iter_mut().for_each(|client| contains(client.reply(), &key).unwrap());
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn a_client_learns_of_a_new_primary_before_it_misses_its_keys() {
     let mut late = [0, 1].map(|node| subscriber(&cluster, node));
     let keys = [cluster.key_in(6, "k"), key];
     keys.iter().rev().for_each(|key| assert_eq!(cluster.client().call(&format!("SET {key} w")), OK));
-    late.iter_mut().zip(&keys).for_each(|(client, key)| _ = contains(client.reply(), key).unwrap());
+    late.iter_mut().zip(&keys).for_each(|(client, key)| contains(client.reply(), key).unwrap());
 
     // A move between two known primaries concerns only a scan that is under way.
     assert_eq!(cluster.client().call(&format!("SET {} v", cluster.key_in(7, "k"))), OK);

@@ -187,7 +187,7 @@ impl Saver {
 
     /// Copies those of the `replaced` files that have data which was not loaded, or that another server may need.
     fn keep(&mut self, replaced: &[RedisFile]) -> io::Result<()> {
-        let is_needed = |file: &&RedisFile| !file.is_kept && !(file.is_loaded && self.files.is_own(file));
+        let is_needed = |file: &&RedisFile| !(file.is_kept || file.is_loaded && self.files.is_own(file));
         let needed: Vec<&RedisFile> = replaced.iter().filter(is_needed).collect();
         let Some(last) = needed.last() else { return Ok(()) };
         // The append-only files come last, and if they are loaded, nothing is missed in an RDB file beside them.

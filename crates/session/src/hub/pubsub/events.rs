@@ -103,9 +103,8 @@ impl Hub {
             HubEvent::Event { partition, index, number, ids, channel, payload }
                 if advances((index, number.saturating_add(1))) =>
             {
-                if !self.events.is_primary
-                    || self.followed_link(partition).is_some_and(|link| self.is_home(link))
-                {
+                let is_led_here = self.followed_link(partition).is_some_and(|link| self.is_home(link));
+                if is_led_here || !self.events.is_primary {
                     self.deliver(partition, ids, channel, payload, clients);
                 }
             }
