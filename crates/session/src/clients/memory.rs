@@ -23,8 +23,10 @@ const SPARE_RATIO_MIN: usize = 4;
 /// It spares its memory divided by this even if the data leaves nothing.
 const SPARE_RATIO_MAX: usize = 16;
 /// The commands that are being executed may have the spare memory divided by this. On its way to the logs of all replicas, a
-/// write is copied up to ten times.
-const EXECUTING_RATIO: usize = 16;
+/// write is copied up to ten times, and the commands that are still arriving come on top.
+const EXECUTING_RATIO: usize = 64;
+/// The replies to one client's unanswered writes may have the spare memory divided by this.
+const RETURNED_RATIO: usize = 16;
 /// One command may have the spare memory divided by this.
 const COMMAND_RATIO: usize = 4;
 /// The most capacity that a session keeps in its buffers between two commands.
@@ -161,7 +163,7 @@ impl ClientMemory<'_> {
 
     /// The bytes that the replies to one client's unanswered writes may have.
     pub(crate) fn returned_bytes_max(self) -> usize {
-        self.0.memory_limit.0.spare_bytes.load(Relaxed) / EXECUTING_RATIO
+        self.0.memory_limit.0.spare_bytes.load(Relaxed) / RETURNED_RATIO
     }
 
     /// The capacity that an idle client may keep in its buffers; `None` if there is memory for all that any client keeps.
