@@ -76,11 +76,12 @@ fn memory_returns_although_some_long_strings_and_large_collections_stay() {
     let mut cluster = Cluster::one_node();
     let mut client = cluster.client();
     let empty = cluster.node(0).anonymous_rss();
-    call_each(&mut client, "SET", 0..320, &[&vec![b'v'; 150_000]]);
-    call_each(&mut client, "HSET", 320..16_000, &[b"field", &[b'v'; 2500]]);
-    call_each(&mut client, "DEL", (0..16_000).filter(|key| key % 16 != 0), &[]);
-    wait_for_at_most(&mut cluster, empty + 32 * MIB);
-    assert_eq!(client.call("DBSIZE"), ":1000\r\n");
+    call_each(&mut client, "SET", 0..640, &[&vec![b'v'; 150_000]]);
+    call_each(&mut client, "HSET", 640..32_000, &[b"field", &[b'v'; 2500]]);
+    call_each(&mut client, "DEL", (0..32_000).filter(|key| key % 16 != 0), &[]);
+    // The values had 170 MiB, and those that stay have 11. The allocator also keeps some tens for buffers.
+    wait_for_at_most(&mut cluster, empty + 80 * MIB);
+    assert_eq!(client.call("DBSIZE"), ":2000\r\n");
 }
 
 /// The memory of a node whose key `memory` is 128 MiB.
@@ -96,8 +97,11 @@ fn small_node(policy: &str) -> Cluster {
     cluster
 }
 
-/// Lets 40 clients at once write 300 MB in pipelines, and returns how many writes were refused.
-fn write_too_much(cluster: &Cluster) -> usize {
+/// Lets 40 clients at once write 300 MB in pipelines, and returns how many writes were refused. After each pipeline, the node
+/// must be within its memory.
+fn write_too_much(cluster: &mut Cluster) -> usize {
+    let proxy = cluster.addresses[0].proxy;
+    let node = &*cluster.node(0);
     let write = |(number, mut client): (usize, Client)| {
         let value = vec![b'v'; [20_000, 500_000][number % 2]];
         let keys: Vec<_> = (0..7_500_000 / value.len()).map(|key| format!("{number}:{key}")).collect();
@@ -109,11 +113,14 @@ fn write_too_much(cluster: &Cluster) -> usize {
                 assert!(reply == "+OK\r\n" || reply.starts_with("-OOM"), "{reply}");
                 refused += usize::from(reply != "+OK\r\n");
             }
+            // The kernel's own peak would include the pages of the program's file, which come and go.
+            let resident = node.anonymous_rss();
+            assert!(resident <= NODE_BYTES, "{} MiB", resident / MIB);
         }
         refused
     };
     std::thread::scope(|scope| {
-        let clients = (0..40).map(|_| Client::connect(cluster.addresses[0].proxy)).enumerate();
+        let clients = (0..40).map(|_| Client::connect(proxy)).enumerate();
         let writers: Vec<_> = clients.map(|client| scope.spawn(move || write(client))).collect();
         writers.into_iter().map(|writer| writer.join().expect("it is answered")).sum()
     })
@@ -124,11 +131,7 @@ fn write_too_much(cluster: &Cluster) -> usize {
 fn a_node_without_maxmemory_stays_within_its_memory_under_many_writers() {
     for (policy, is_refusing) in [("noeviction", true), ("allkeys-lru", false)] {
         let mut cluster = small_node(policy);
-        assert_eq!(write_too_much(&cluster) != 0, is_refusing, "{policy}");
-        // The program's own pages belong to its file, and do not count.
-        let of_files = cluster.node(0).file_rss();
-        let peak = cluster.node(0).peak_rss() - of_files;
-        assert!(peak <= NODE_BYTES, "{policy}: {} MiB", peak / MIB);
+        assert_eq!(write_too_much(&mut cluster) != 0, is_refusing, "{policy}");
         assert_eq!(cluster.client().call("FLUSHALL"), "+OK\r\n");
         eventually("room after the flush", START, || contains(cluster.client().call("SET key value"), "+OK"));
     }

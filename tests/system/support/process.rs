@@ -82,11 +82,6 @@ impl Process {
         self.memory("RssAnon:")
     }
 
-    /// The part of [`Process::rss`] that is the program's file.
-    pub(crate) fn file_rss(&self) -> usize {
-        self.memory("RssFile:")
-    }
-
     /// Returns the peak resident memory of the process, in bytes.
     pub(crate) fn peak_rss(&self) -> usize {
         self.memory("VmHWM:")

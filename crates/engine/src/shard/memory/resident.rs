@@ -98,6 +98,8 @@ pub struct Governor {
     /// The least such memory in the present period, which leaves out the buffers of a burst.
     period_waste: u64,
     period_end_ms: u64,
+    /// The most data since the last relocation.
+    peak_data: u64,
 }
 
 impl Governor {
@@ -138,7 +140,10 @@ impl Governor {
             true => sample.limit / SHORT_RATIO / 2,
             false => (data / WASTE_RATIO).max(WASTE_BYTES_MIN.min(sample.limit / SHORT_RATIO)),
         };
-        let is_due = waste > self.settled_waste + growth_min;
+        // A pass in the middle of a deletion leaves gaps behind, which would then count as settled.
+        let has_shrunk = self.peak_data > data + data / WASTE_RATIO && waste > growth_min;
+        let is_due = has_shrunk || waste > self.settled_waste + growth_min;
+        self.peak_data = if is_due { data } else { self.peak_data.max(data) };
         self.settled_waste = if is_due { waste } else { self.settled_waste.min(waste) };
         is_due
     }
@@ -204,5 +209,7 @@ mod tests {
         node.stay(2000, 100, 150);
         node.stay(2000, 100, 500);
         assert_eq!(node.out.relocations(), 2);
+        node.stay(2000, 50, 450);
+        assert_eq!(node.out.relocations(), 3, "the deletion has gone on during the pass");
     }
 }
