@@ -50,7 +50,7 @@ impl UserSecret {
     /// Reads the secret, if a process of this user has made one.
     ///
     /// # Errors
-    /// Its file is unreadable or invalid.
+    /// The file of the secret is unreadable or accessible to all users, or the secret is too short or too long.
     pub fn load(&self) -> anyhow::Result<Option<PeerSecret>> {
         if let Some(path) = self.find() {
             return read(&path).map(Some);
