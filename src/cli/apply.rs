@@ -103,6 +103,11 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let mut confirmed = None;
     let (planned, epoch) = loop {
         let planned = Planned::of(&args.proposal)?;
+        anyhow::ensure!(
+            !(planned.may_be_twin && planned.plan.is_empty()),
+            "{}; if you mean the new cluster, give --at one of its nodes",
+            super::plan::MAY_BE_TWIN
+        );
         // A retry makes a new plan but does not print it again.
         if attempt == 1 {
             planned.show(Style::of_stdout(args.color));

@@ -35,6 +35,7 @@ use serde::Deserialize as _;
 
 use restarts::Restarts;
 pub(super) use settings::SettingsPlan;
+pub(super) use twin::MAY_BE_TWIN;
 
 /// Maximum number of attempts to plan while the refusals are transient.
 const ATTEMPTS: usize = 10;
@@ -123,6 +124,8 @@ pub(super) struct Planned {
     left_out: Vec<(Place, String)>,
     /// Whether some of the notes ask for a restart.
     needs_restart: bool,
+    /// Whether the cluster is new and empty, and nothing shows that it is the one in use.
+    pub(super) may_be_twin: bool,
     file: String,
 }
 
@@ -138,9 +141,9 @@ impl Planned {
         loop {
             let (mut map, status) = fetch_cluster(&config, &proposal.target())
                 .map_err(|error| with_places(error, &config, file))?;
-            let twin_note = if proposal.at.is_some() {
+            let may_be_twin = if proposal.at.is_some() {
                 check_new_addresses(&config, &file.display().to_string(), &map)?;
-                None
+                false
             } else {
                 twin::check(&config, &map, &status)?
             };
@@ -164,7 +167,9 @@ impl Planned {
                 settings.and_then(|it| Self::with(config.clone(), wanted, scope, it, &name, (map, status)));
             match planned.and_then(Self::complete) {
                 Ok(mut planned) => {
-                    planned.notes.extend(twin_note.into_iter().chain(restarts.notes()));
+                    planned.notes.extend(may_be_twin.then(|| MAY_BE_TWIN.to_owned()));
+                    planned.notes.extend(restarts.notes());
+                    planned.may_be_twin = may_be_twin;
                     planned.needs_restart = restarts.is_any_needed();
                     return Ok(planned);
                 }
@@ -308,6 +313,7 @@ impl Planned {
             notes,
             left_out,
             needs_restart: false,
+            may_be_twin: false,
             file: file.to_owned(),
         })
     }

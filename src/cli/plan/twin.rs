@@ -1,7 +1,8 @@
 //! Keeps `plan` and `apply` away from the empty cluster that new nodes form if their file lists none of the old ones.
 //!
 //! Such a twin already is as the file says, so `apply` would report success while all data stays on the old nodes. Its nodes
-//! know nothing of the real cluster: only the file's proxy and the installed config file can lead there.
+//! know nothing of the real cluster: only the file's proxy and the installed config file can lead there. If they lead
+//! nowhere, `apply` does not report that there is nothing to do.
 
 use ringfort_cluster::config::{Config, NodeConfig};
 use ringfort_toolkit::access::client::AccessDenied;
@@ -9,15 +10,15 @@ use ringfort_toolkit::access::find::{in_parallel, installed, proxy_address, quer
 use ringfort_toolkit::status::Status;
 use ringfort_wire::ClusterMap;
 
-const NOTE: &str = "this cluster is new and empty: if its nodes are to replace those of a running one, name an old node with --at";
+pub(crate) const MAY_BE_TWIN: &str = "this cluster is new and empty: if its nodes are to replace those of a running one, name an old node with --at";
 
-/// Checks the cluster that was found at the node addresses of `config`. Returns a note if it may be a twin.
+/// Checks the cluster that was found at the node addresses of `config`. Returns whether it may be a twin.
 ///
 /// # Errors
 /// It is new and empty, and another cluster of its name answers.
-pub(super) fn check(config: &Config, map: &ClusterMap, status: &Status) -> anyhow::Result<Option<String>> {
+pub(super) fn check(config: &Config, map: &ClusterMap, status: &Status) -> anyhow::Result<bool> {
     if map.planned_epoch > 1 || status.partitions.iter().any(|partition| partition.keys > 0) {
-        return Ok(None);
+        return Ok(false);
     }
     let installed = installed::config().and_then(|path| Config::load(&path).ok());
     let old_nodes = installed.iter().filter(|it| it.cluster.name == map.name).flat_map(|it| &it.nodes);
@@ -44,5 +45,5 @@ pub(super) fn check(config: &Config, map: &ClusterMap, status: &Status) -> anyho
         );
         is_in_use |= answer.is_ok_and(|other| other.cluster_id == map.cluster_id);
     }
-    Ok((!is_in_use).then(|| NOTE.to_owned()))
+    Ok(!is_in_use)
 }

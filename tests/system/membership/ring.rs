@@ -174,7 +174,8 @@ fn new_nodes_leave_the_empty_cluster_that_they_have_formed_but_none_with_keys() 
         new.keys_on(1).and_then(|keys| if keys == 0 { Ok(()) } else { Err(String::new()) })
     });
     // Without `--at`, only the file's proxy leads to the old cluster.
-    assert!(command(&new, &["apply", "FILE"]).1.contains("name an old node with --at"));
+    let (code, said) = command(&new, &["apply", "FILE"]);
+    assert!(code == Some(1) && said.contains("name an old node with --at"), "{said}");
     let text = fs::read_to_string(new.config_path()).expect("the file");
     new.write_config(text.replace(&new.proxy_address.to_string(), &old.proxy_address.to_string()));
     let (code, said) = command(&new, &["apply", "FILE", "--yes"]);

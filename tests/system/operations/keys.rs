@@ -164,6 +164,8 @@ fn each_key_that_needs_a_restart_is_named() {
         let said = run(&cluster, &format!("{command} FILE --at {}", cluster.proxy_address), code, &[]);
         assert!(said.split("a restart for").skip(1).any(|it| it.contains(&key.to_string())), "{key}: {said}");
     }
+    // An empty cluster that the file's proxy does not lead to could be a twin.
+    assert_eq!(cluster.client().call("SET key value"), "+OK\r\n");
     cluster.write_config(edited(&cluster.config_text(), &format!("[proxy] listen = '{free}'")));
     run(&cluster, "apply FILE", 0, &["[proxy] listen and the other keys that need a restart"]);
 }
