@@ -36,9 +36,6 @@ WRITES: dict[str, Callable[[Client, str], object]] = {
     "deep pipeline": lambda r, key: pipelined(r, key, 1500),
     "transaction": lambda r, key: pipelined(r, key, 1, True),
 }
-if MODE == "cluster":
-    # RedisCluster repeats a redirected command alone, and the whole pipeline if that gets CLUSTERDOWN, on Redis Cluster too.
-    del WRITES["pipeline"], WRITES["deep pipeline"]
 
 
 def write_until(end: float, r: Client, name: str) -> list[str]:

@@ -117,3 +117,14 @@ fn a_subscription_waits_for_the_end_of_an_outage() {
         assert_eq!(contains(subscriber.reply(), "subscribe\r\n$4\r\nnews\r\n:1"), Ok(()));
     }
 }
+
+#[test]
+fn a_node_that_is_cut_off_makes_redis_py_ask_for_the_slots_without_resending_a_pipeline() {
+    let mut cluster = Cluster::start(Options::default());
+    let mut client = cluster.node_client(2);
+    assert_eq!(client.call("CLIENT SETINFO LIB-NAME redis-py"), "+OK\r\n");
+    (0..2).for_each(|n| cluster.node(n).signal(Signal::STOP));
+    wait_for_part(&mut cluster.node_client(2), "GET k", "reaches too few nodes");
+    assert_eq!(client.call("INCR k"), format!("-MOVED 7629 {}\r\n", cluster.addresses[2].client));
+    (0..2).for_each(|n| cluster.node(n).signal(Signal::CONT));
+}

@@ -8,7 +8,7 @@ use crate::commands::{info, monitor, pubsub};
 use crate::connection::unauthenticated::Allowance;
 use crate::replies::{self, CommandInfo, recent_args};
 use crate::{Answer, Args, Ticket};
-use ringfort_resp::{Command, CommandSpec, NOT_EXECUTED, ReplyWriter, error_reply};
+use ringfort_resp::{Command, CommandSpec, ReplyWriter, error_reply};
 
 impl Session {
     /// Answers a command that [`Session::next`] returned. A ticket that is already answered is ignored.
@@ -191,7 +191,7 @@ impl Session {
             return self.refuse_piece(&divided, error);
         }
         if !self.is_silent {
-            let prefix = if self.must_reword(error.as_bytes(), None) { NOT_EXECUTED } else { "" };
+            let prefix = self.prefix_against_resend(spec, error.as_bytes(), None).unwrap_or_default();
             self.replies.write(self.connection.protocol(), |w| w.error(&[prefix, error].concat()));
         }
     }

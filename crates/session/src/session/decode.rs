@@ -228,7 +228,7 @@ impl Session {
         let refusal = if self.is_map_confirmed(host) {
             None
         } else {
-            self.dispatch_without_lease(start).continue_value()?
+            self.dispatch_without_lease(start, host).continue_value()?
         };
         let database = self.database();
         let args = Args::new(&self.decoder, &self.input[start..], database);

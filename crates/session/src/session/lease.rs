@@ -31,11 +31,16 @@ impl Session {
     /// Decides on the command at `start` without a lease. Either the input is rewound so that the command is decoded again,
     /// or it goes on, with its refusal if there is one.
     #[cold]
-    pub(super) fn dispatch_without_lease(&mut self, start: usize) -> ControlFlow<(), Option<Dispatch>> {
+    pub(super) fn dispatch_without_lease(
+        &mut self,
+        start: usize,
+        host: &dyn Host,
+    ) -> ControlFlow<(), Option<Dispatch>> {
         let args = Args::new(&self.decoder, &self.input[start..], 0);
         // An unknown or malformed command fails before any user is looked at.
         let Some(spec) = self.connection.look_up(args.get(0)) else { return ControlFlow::Continue(None) };
-        let spec = spec.validate(args.rest()).unwrap_or(spec);
+        let valid = spec.validate(args.rest()).ok();
+        let spec = valid.unwrap_or(spec);
         let clients = &self.connection.clients;
         let is_lost = clients.all().has_lost_lease();
         if is_for_status(spec, args) || is_lost && is_diagnostic(spec, args) {
@@ -54,7 +59,9 @@ impl Session {
             if self.start == self.input.len() {
                 self.lease_wait.since_us = None;
             }
-            return ControlFlow::Continue(Some(Dispatch::error(spec, NO_LEASE)));
+            let keyed = valid.filter(|spec| spec.scope != Scope::Connection);
+            let moved = keyed.and_then(|spec| self.redirection_to_self(spec, args, host));
+            return ControlFlow::Continue(Some(Dispatch::error(spec, moved.as_deref().unwrap_or(NO_LEASE))));
         }
         clients.await_lease(&self.connection.record);
         (self.start, self.is_paused, self.lease_wait.holds_command) = (start, true, true);

@@ -5,6 +5,10 @@
 //! Here one partition may refuse while another executes. So these errors keep their code only if no write of the pipeline has
 //! been executed or still can be. Otherwise they get the prefix [`NOT_EXECUTED`], on which no library acts.
 //!
+//! The cluster client of redis-py divides a pipeline among several connections, and resends all of it for one `CLUSTERDOWN` or
+//! `LOADING`. A cluster port cannot know what the others have executed, so it gives that library only errors after which it
+//! repeats the one command.
+//!
 //! The protocol does not mark where a pipeline ends. It counts as ended when the client has been sent all its replies.
 //!
 //! Libraries also resend after 5 s without a reply. The hosts' [deadline](crate::link::DEADLINE_US) is shorter, and a
@@ -13,9 +17,10 @@
 use crate::batch::gap::{BACKLOG_DELAY_US, is_failure, is_made_up};
 use crate::commands::pubsub::is_publication;
 use crate::link::DEADLINE_US;
-use crate::{Session, Ticket};
+use crate::{Args, Host, Mode, Session, Ticket};
 use ringfort_resp::decode::split_whole;
 use ringfort_resp::{Command, CommandSpec, ErrorClass, NOT_EXECUTED, Scope, commands};
+use ringfort_ring::ImpliedTags;
 
 /// Least bytes after which a library may pause in the middle of a pipeline. redis-py sends pieces of 6,000.
 pub(crate) const PIECE_BYTES_MIN: usize = 4 << 10;
@@ -102,16 +107,49 @@ impl Session {
         {
             self.replies.writes = self.replies.writes.saturating_sub(1);
         }
-        self.must_reword(error, Some(ticket)).then(|| [b"-", NOT_EXECUTED.as_bytes(), error].concat())
+        let prefix = self.prefix_against_resend(Some(spec), error, Some(ticket))?;
+        Some([b"-", prefix.as_bytes(), error].concat())
     }
 
-    /// Whether `error` would make a library repeat a write. `ticket` is that of the command that gets it, if there is one.
-    pub(super) fn must_reword(&self, error: &[u8], ticket: Option<Ticket>) -> bool {
-        invites_resend(error)
-            && !self.pipeline.executes_nothing
-            && (self.expects_piece()
-                || self.may_have_written(ticket)
-                || !self.batch.gap.is_open() && self.may_decode_write())
+    /// What must precede `error` so that no library repeats a write. `ticket` is that of the command, if it has one.
+    pub(super) fn prefix_against_resend(
+        &self,
+        spec: Option<&CommandSpec>,
+        error: &[u8],
+        ticket: Option<Ticket>,
+    ) -> Option<&'static str> {
+        if !invites_resend(error) || self.pipeline.executes_nothing {
+            return None;
+        }
+        if self.expects_piece()
+            || self.may_have_written(ticket)
+            || !self.batch.gap.is_open() && self.may_decode_write()
+        {
+            return Some(NOT_EXECUTED);
+        }
+        // A command on all keys is in no such pipeline, and its CLUSTERDOWN makes the client ask for the slots.
+        let is_divided = spec.is_some_and(CommandSpec::has_keys) && self.may_divide_pipelines();
+        (is_divided && ErrorClass::of_text(error) != ErrorClass::TryAgain).then_some("TRYAGAIN ")
+    }
+
+    /// Whether the client may be the cluster client of redis-py, or of its fork for Valkey.
+    fn may_divide_pipelines(&self) -> bool {
+        let library = &self.connection.record.names.lock().lib_name;
+        self.mode == Mode::Node && ["redis-py", "valkey-py"].iter().any(|name| library.starts_with(name))
+    }
+
+    /// The error with which a node that is cut off sends such a client away. TRYAGAIN would keep it here for ever. A
+    /// redirection to this node makes it ask for the slots again, and cannot lead it to a dead node, where it would resend all.
+    pub(super) fn redirection_to_self(
+        &self,
+        spec: &CommandSpec,
+        args: Args<'_>,
+        host: &dyn Host,
+    ) -> Option<String> {
+        let key = args.keys(spec).next().filter(|_| self.may_divide_pipelines())?;
+        let (map, slot) = (host.map()?, ImpliedTags::NONE.slot_of(key));
+        let address = map.client_address(host.my_node()?, map.partitions.of(slot), self.is_tls())?;
+        Some(format!("MOVED {} {address}", slot.0))
     }
 
     /// Whether a decoded write of the pipeline has been executed, or still can be. `refused` is a ticket that no longer counts

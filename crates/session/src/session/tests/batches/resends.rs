@@ -157,3 +157,15 @@ fn a_port_that_is_cut_off_answers_a_write_before_it_closes_the_connection() {
         assert!(client.session.is_over());
     }
 }
+
+#[test]
+fn a_cluster_port_lets_redis_py_repeat_only_the_one_command() {
+    for code in ["CLUSTERDOWN", "TRYAGAIN", "LOADING"] {
+        for (mut client, expected) in [(on_cluster_port(), "TRYAGAIN"), (Client::new(), code)] {
+            send_encoded(&mut client, "CLIENT SETINFO LIB-NAME redis-py(django-redis_v7)");
+            assert_eq!(serve(&mut client, ONE), "+OK");
+            send_encoded(&mut client, "INCR dead");
+            assert_eq!(serve(&mut client, &format!("-{code} not now\r\n")), format!("-{expected}"));
+        }
+    }
+}
