@@ -65,7 +65,7 @@ pub struct Gather {
     full_capacity: usize,
     /// The buffer that is being filled. Its number follows those of `full`.
     bytes: Vec<u8>,
-    /// Whether the replies exceeded [`PARTS_BYTES_MAX`] and were dropped.
+    /// Whether the replies exceeded [`PARTS_BYTES_MAX`] or the free memory, and were dropped.
     is_too_large: bool,
 }
 
@@ -92,10 +92,8 @@ impl Gather {
         }
         let is_wanted = || reply.starts_with(b"-") || is_bulk(reply) && !self.replies().any(is_bulk);
         let reply = if matches!(self.join, Join::Found) && !is_wanted() { &[] } else { reply };
-        self.is_too_large |= PARTS_BYTES_MAX < self.full_len + self.bytes.len() + reply.len();
-        if self.is_too_large {
-            (self.full, self.full_len, self.full_capacity, self.bytes) = Default::default();
-        } else if self.bytes.capacity() < self.bytes.len() + reply.len() {
+        self.limit_to(PARTS_BYTES_MAX, reply.len());
+        if !self.is_too_large && self.bytes.capacity() < self.bytes.len() + reply.len() {
             self.reserve(reply.len());
         }
         let start = self.bytes.len();
@@ -103,6 +101,15 @@ impl Gather {
         self.replies[i] = Some((self.full.len() as u32, start as u32, self.bytes.len() as u32));
         self.missing -= 1;
         (self.missing == 0).then(|| self.joined())
+    }
+
+    /// Drops the replies, so that an error answers the command, if `more_bytes` would take them above `bytes_max`.
+    #[inline]
+    pub(crate) fn limit_to(&mut self, bytes_max: usize, more_bytes: usize) {
+        if self.full_len + self.bytes.len() + more_bytes > bytes_max {
+            (self.full, self.full_len, self.full_capacity, self.bytes) = Default::default();
+            self.is_too_large = true;
+        }
     }
 
     /// Makes room in `bytes` for a reply of `len` bytes.

@@ -23,7 +23,7 @@
 //! | 8 | 0.4.0 | RESTORE reads both widths of a listpack entry's trailing length; Sentinel ports name replicas; imports claim their databases, answer probes and record or refuse their cut-over; imports store their place; the fence of a cut-over; a cluster can be recovered without a majority of its meta group; the key `leaders`; flushes, swaps and any patterns of SORT in transactions; holds by key; implied tags; the setting `repl-backlog-size`; holds are renewed; XDELEX, XACKDEL, XNACK, INCREX and the options of Redis 8; users' rules that name commands of newer servers; a transaction judges expiry at one moment; partitions split; a put-back restores its key's expiry |
 //! | 9 | 0.5.0 | messages follow the order of their commits; scripts report the keys that they have read; partitions keep their history; databases that are loading; a cut-over records what it has not checked; lost partitions restart on running nodes; RESTORE derives the lag of old streams; the setting `leave-slow-nodes`; the keys `lost_partitions` and `sharded`; flushes carry their time, and scripts report them; queries for the whole cluster; nodes without a plain port; the settings `flush-undo-seconds` and `tcp-keepalive`; larger batches for SCAN in scripts; errors name the options of newer servers; JSON documents and Bloom filters |
 //! | 10 | 0.6.0 | expiry follows the clocks of the majority, and a partition's time can return; ports serve under access leases; CLIENT KILL and CLIENT PAUSE reach all proxies; partitions keep the runs whose messages are unconfirmed; functions cannot write to their library's variables; a script cannot use a count of PUBLISH that it does not get; powers and logarithms round as in glibc; JSON's largest integers, JSON.CLEAR and SORT in scripts follow Redis; a cache that empties lost partitions refuses locks; `Follow` and snapshots carry the databases of restores; keys of 1 MiB; a Bloom filter's last layer gets the capacity that fits; the `bf-*` settings; JSON paths have `in`, `nin` and `size`; imported JSON writes keep their source's meaning; RESTORE refuses numbers that would lose digits; a filled key is reserved for its blocked clients; a put-back leaves a deleted key alone; reads tell their versions; large JSON documents change in place; segments of the log have padding; nodes report their memory and the use of their partitions; `maxmemory` and `partitions` can be `"auto"`; replicas are exchanged within their zones |
-//! | 11 | 0.7.0 | every cluster has a peer secret; a script on a cluster port cannot read a part of the keys as if it were all; a cluster port that leads nothing reports all keyspace events |
+//! | 11 | 0.7.0 | every cluster has a peer secret; a script on a cluster port cannot read a part of the keys as if it were all; a cluster port that leads nothing reports all keyspace events; replies and scripts fit the smallest node |
 //!
 //! # Adding a rule
 //!
@@ -69,7 +69,7 @@ pub const NEWEST: u16 = 11;
 
 /// The draft number of [`NEWEST`]. Raise it with every change of `apply` or of a format at that level. Set it to 0 to declare
 /// the level final; nothing else has to change.
-pub const DRAFT: u8 = 1;
+pub const DRAFT: u8 = 2;
 
 /// The newest level that will not change any more.
 pub const NEWEST_FINAL: u16 = if DRAFT == 0 { NEWEST } else { NEWEST - 1 };

@@ -246,4 +246,6 @@ rules! {
 
     /// A script that cannot roam gets an error from KEYS, SCAN and DBSIZE, in place of the keys of its partition.
     11 => refuses_partial_scans,
+    /// Replies and scripts are limited by the memory of the smallest node.
+    11 => fits_commands_to_memory,
 }

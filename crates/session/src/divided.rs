@@ -12,6 +12,7 @@
 mod join;
 pub(crate) mod layout;
 
+use crate::clients::ClientMemory;
 use crate::session::Pending;
 use crate::{Answer, Args, Session, Ticket};
 use core::mem;
@@ -96,10 +97,12 @@ impl Session {
         // A session that is closing has dropped the command.
         let Some(mut divided) = self.divided.take() else { return self.answer(ticket, b"") };
         let (Layout { width, join, .. }, is_silent) = (divided.layout, divided.is_silent);
+        let bytes_max =
+            ClientMemory(self.connection.clients.all()).collected_bytes_max().min(JOINED_BYTES_MAX);
         let outcome = match reply.strip_prefix(b"-") {
             Some(error) => Err(String::from_utf8_lossy(error.trim_ascii_end()).into_owned()),
-            None if divided.reply.bytes + reply.len() > JOINED_BYTES_MAX => {
-                Err(format!("ERR the reply is too large; the limit is {} MiB", JOINED_BYTES_MAX >> 20))
+            None if divided.reply.bytes + reply.len() > bytes_max => {
+                Err(format!("ERR the reply is too large; the limit is {} MiB", bytes_max >> 20))
             }
             None => Ok(divided.reply.push(join, reply, divided.piece.len() / width)),
         };

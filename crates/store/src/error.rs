@@ -258,8 +258,8 @@ pub(crate) enum CommandError {
     )]
     PatternSlot(&'static str),
     /// The patterns of SORT look up too many bytes; not in Redis.
-    #[error("ERR the patterns of SORT find more than {} MiB; sort fewer elements at once", crate::MADE_BYTES_MAX >> 20)]
-    SortTooLarge,
+    #[error("ERR the patterns of SORT find more than {} MiB; sort fewer elements at once", .0 >> 20)]
+    SortTooLarge(usize),
     /// The reply of DUMP is too long.
     #[error("ERR the reply is too large; copy the value in parts, with LRANGE, HSCAN, SSCAN or ZSCAN")]
     DumpTooLong,
@@ -379,7 +379,7 @@ impl CommandError {
             | Self::ItemsTooLong
             | Self::DumpTooLong => Some(Limit::Reply),
             Self::LcsTooLarge
-            | Self::SortTooLarge
+            | Self::SortTooLarge(_)
             | Self::RestoreTooLarge
             | Self::RestoreUnpacksTooFar
             | Self::Stream(StreamError::NamesTooLong) => Some(Limit::Expansion),

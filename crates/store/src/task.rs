@@ -98,6 +98,8 @@ pub(crate) struct Call<'a> {
     pub(crate) changed: usize,
     /// Offset at which this command's reply starts.
     pub(crate) start: usize,
+    /// The size beyond which the reply is refused.
+    pub(crate) reply_bytes_max: usize,
 }
 
 impl Task {
@@ -114,7 +116,7 @@ impl Task {
         let future = async move {
             let (args, mut out) = (args.iter().collect::<Vec<_>>(), Vec::new());
             let mut reply = ReplyWriter::new(&mut out, protocol);
-            let mut call = Call::new(&args, &mut reply, pace);
+            let mut call = Call::new(&store.borrow(), &args, &mut reply, pace);
             let mut refusal = None;
             if let Err(error) = body(&store, &mut call).await {
                 refusal = error.limit();
@@ -230,8 +232,21 @@ impl fmt::Debug for Task {
 
 impl<'a> Call<'a> {
     #[inline]
-    pub(crate) fn new(args: &'a [&'a [u8]], reply: &'a mut ReplyWriter<'_>, pace: Pace) -> Self {
-        Self { args, start: reply.len(), reply: reply.reborrow(), pace, garbage: Vec::new(), changed: 0 }
+    pub(crate) fn new(
+        store: &Store,
+        args: &'a [&'a [u8]],
+        reply: &'a mut ReplyWriter<'_>,
+        pace: Pace,
+    ) -> Self {
+        Self {
+            args,
+            start: reply.len(),
+            reply: reply.reborrow(),
+            pace,
+            garbage: Vec::new(),
+            changed: 0,
+            reply_bytes_max: store.limit().reply_bytes_max(),
+        }
     }
 }
 
@@ -294,7 +309,7 @@ impl Store {
         change: impl AsyncFnOnce(&mut C, &mut Call<'_>) -> Result<(), CommandError> + 'static,
     ) -> Started {
         let steps_max = self.turn_steps.saturating_mul(TURNS_AT_ONCE);
-        let mut call = Call::new(args, reply, Pace::UNLIMITED);
+        let mut call = Call::new(self, args, reply, Pace::UNLIMITED);
         // If the change is long, this pass only opens the collection and hands the closure back unused.
         let long = self.edit_with(place, key, Pass::First, |collection: &mut C| {
             match steps_max < cost(collection) {

@@ -7,6 +7,7 @@ use crate::scan::{Scan, ScanStep};
 use crate::upstream::Origin;
 use bytes::Bytes;
 use ringfort_resp::reply;
+use ringfort_session::clients::{ClientMemory, SMALL_REPLY_BYTES};
 use ringfort_session::slab::Slab;
 use ringfort_session::{Answer, BULK_BYTES, ClientCommand, Freshness, Host as _, ReplyRoom as _, Ticket};
 
@@ -82,6 +83,11 @@ impl Gathering {
 
 impl Proxy {
     pub(super) fn deliver_part(&mut self, gather: u64, part: usize, reply: &[u8]) {
+        if reply.len() > SMALL_REPLY_BYTES
+            && let Some(Gathering { parts: Parts::Joined(parts), .. }) = self.gatherings.get_mut(gather)
+        {
+            parts.limit_to(ClientMemory(self.shared.all()).collected_bytes_max(), reply.len());
+        }
         if let Some(gathering) = self.gatherings.get_mut(gather)
             && let Some(step) = gathering.answer(part, reply, &mut self.clients)
         {

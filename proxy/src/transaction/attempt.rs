@@ -45,6 +45,8 @@ const LARGE_COMMIT_US: u64 = 30_000_000;
 
 const REPLIES_TOO_LARGE: &str = "EXECABORT Transaction discarded because of: ERR the replies of the transaction are too large; \
     ask for less at once. Nothing was changed; the limit is 256 MiB of replies.";
+const NO_MEMORY_FOR_REPLIES: &str = "EXECABORT Transaction discarded because of: ERR the replies of the transaction are too \
+    large; ask for less at once. Nothing was changed; the limit is the memory of this server.";
 const WRITES_TOO_LARGE: &str = "EXECABORT Transaction discarded because of: ERR the transaction writes too much; split it \
     into several, give its keys one hash tag, or use database 16. Nothing was changed; the limit is 48 MiB of writes.";
 const MALFORMED: &str =
@@ -357,7 +359,11 @@ impl Attempt {
                 _ => Err(End::Unknown(partition)),
             },
         };
+        let is_collecting = matches!(self.phase, Phase::Trying | Phase::Executing);
         match answered {
+            Ok(_) if is_collecting && self.replies_bytes > environment.shared.spare_bytes() => {
+                return Some(End::NotExecuted(error_reply(NO_MEMORY_FOR_REPLIES)));
+            }
             Ok(state) => self.parts[i].state = state,
             Err(end) => return Some(end),
         }

@@ -130,6 +130,11 @@ impl Shared {
         Self { clients, bodies: Mutex::default(), time_us: 0.into(), bytes: 0.into() }
     }
 
+    /// The memory that the process can spare for one transaction.
+    pub(super) fn spare_bytes(&self) -> usize {
+        ringfort_session::clients::ClientMemory(self.clients.all()).collected_bytes_max()
+    }
+
     /// The texts of scripts, without those from before the process's last SCRIPT FLUSH.
     fn bodies(&self) -> MutexGuard<'_, Bodies> {
         let mut bodies = self.bodies.lock();

@@ -1,6 +1,6 @@
 //! A node's resident memory follows its data.
 
-use crate::support::client::{Client, encode};
+use crate::support::client::{Client, encode, pipeline};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::{contains, eventually};
 
@@ -175,4 +175,37 @@ fn the_log_and_status_warn_of_a_share_that_does_not_fit() {
     wait_for_warning(true);
     assert_eq!(cluster.client().call("CONFIG SET maxmemory 1mb"), "+OK\r\n");
     wait_for_warning(false);
+}
+
+#[test]
+fn a_reply_or_a_script_that_would_not_fit_is_refused() {
+    let cluster = small_node("noeviction");
+    let mut client = Client::connect(cluster.addresses[0].proxy);
+    assert_eq!(client.call("SETRANGE {k}v 999999 v"), ":1000000\r\n");
+    assert_eq!(client.call(&format!("RPUSH {{k}}list{}", " v".repeat(40))), ":40\r\n");
+    let mget = |count| format!("MGET{}", " {k}v".repeat(count));
+    eventually("a refusal", START, || {
+        let reply = client.call(&mget(40));
+        contains(reply[..100.min(reply.len())].to_owned(), "-ERR the reply is too large")
+    });
+    assert!(client.call(&mget(10)).starts_with("*10\r\n"));
+    assert!(
+        client
+            .call("SORT {k}list BY {k}* ALPHA")
+            .starts_with("-ERR the patterns of SORT find more than 16 MiB")
+    );
+
+    let transaction = format!("MULTI; INCR {{k}}count{}; EXEC", "; GET {k}v".repeat(40));
+    let replies = pipeline(&mut client, &transaction);
+    contains(replies[42].clone(), "a 16th of the smallest node's memory").unwrap();
+    assert_eq!(client.call("EXISTS {k}count"), ":0\r\n");
+    for script in [
+        "local t = {} for i = 1, 40 do t[i] = ('x'):rep(1e6) .. i end",
+        "local t = {('x'):rep(1e6)} for i = 2, 40 do t[i] = t[1] end return t",
+    ] {
+        eventually("a refusal", START, || {
+            client.send(&encode(&[b"EVAL", script.as_bytes(), b"1", b"{k}v"])).expect("sent");
+            contains(client.reply().chars().take(100).collect::<String>(), "script exceeded its memory")
+        });
+    }
 }

@@ -37,7 +37,7 @@ fn a_pipeline_of_writes_with_large_replies_is_answered_and_fills_no_node() {
     pipeline_getex(cluster.client());
     for (n, before) in before.into_iter().enumerate() {
         // The pipeline runs as one EXEC after the other. A leader holds the reply that it is making, and the previous one both
-        // for a resend and on its link.
+        // for a resend and on its link. The bound would not hold if the reply were copied as it grows.
         let grown = nodes[n].peak_rss() - before;
         assert!(grown < 3 * REPLY_BYTES_MAX, "node {n} has grown by {} MiB", grown >> 20);
     }

@@ -122,6 +122,7 @@ pub fn share(map: &ClusterMap) -> MemoryLimit {
         samples: word(MAXMEMORY_SAMPLES),
         lfu_log_factor: word(LFU_LOG_FACTOR),
         lfu_decay_min: word(LFU_DECAY_TIME),
+        command_bytes: map.command_bytes().min(MemoryLimit::default().command_bytes.into()) as u32,
         bloom: match map.setting(BF_ERROR_RATE).parse() {
             Ok(error) if map.feature_level >= level::BLOOM_DEFAULTS => BloomDefaults {
                 error_bits: f64::to_bits(error),

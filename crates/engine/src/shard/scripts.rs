@@ -27,7 +27,7 @@ pub(crate) struct ScriptSettings {
 impl ScriptSettings {
     pub(crate) fn of(map: &ClusterMap) -> Self {
         let number = |name| map.setting_integer(name).cast_unsigned();
-        let budget = Budget { units: number(settings::SCRIPT_UNITS), bytes: number(settings::SCRIPT_BYTES) };
+        let budget = Budget { units: number(settings::SCRIPT_UNITS), bytes: map.script_bytes() };
         Self { budget, busy_ms: number(settings::BUSY_REPLY_THRESHOLD) }
     }
 }

@@ -116,8 +116,8 @@ impl Engine {
         match self.writer.resume(&self.machine.core, &mut ReplyWriter::new(&mut self.reply, self.protocol)) {
             Ok(false) => {}
             Ok(true) => self.phase = Phase::Ending,
-            Err(error) => {
-                self.exceeded = Some(Exceeded::Reply);
+            Err((exceeded, error)) => {
+                self.exceeded = Some(exceeded);
                 self.end(error.as_bytes());
             }
         }

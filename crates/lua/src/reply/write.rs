@@ -65,9 +65,20 @@ impl Writer {
     }
 
     /// Continues the conversion. Returns `true` when the reply is complete, and `false` if the slice is used up first.
-    /// After an error the caller must replace the partial reply with that error.
-    pub(crate) fn resume(&mut self, core: &Core, out: &mut ReplyWriter<'_>) -> Result<bool, &'static str> {
+    /// After an error the caller must replace the partial reply with the error's text.
+    pub(crate) fn resume(
+        &mut self,
+        core: &Core,
+        out: &mut ReplyWriter<'_>,
+    ) -> Result<bool, (Exceeded, &'static str)> {
         let heap = &core.heap;
+        // A table can refer to one string many times, so its reply may be far larger than the memory of the run.
+        let (bytes_max, exceeded) = match heap.strings.limit() {
+            bytes if bytes < REPLY_BYTES_MAX && heap.rules.fits_commands_to_memory() => {
+                (bytes, Exceeded::Memory)
+            }
+            _ => (REPLY_BYTES_MAX, Exceeded::Reply),
+        };
         while let Some(value) = self.result.take().or_else(|| nest::next(&mut self.levels, heap)) {
             let start = out.len();
             match value {
@@ -75,14 +86,16 @@ impl Writer {
                 Value::Number(number) => out.integer(number::to_integer(number)),
                 Value::Bool(value) if core.is_resp3 => out.boolean(value),
                 Value::Bool(true) => out.integer(1),
-                Value::Table(table) => self.levels.extend(head(table, heap, out)?),
+                Value::Table(table) => {
+                    self.levels.extend(head(table, heap, out).map_err(|text| (Exceeded::Reply, text))?)
+                }
                 _ => out.null(),
             }
             if self.levels.len() > DEPTH_MAX {
-                return Err("ERR reply nested too deep");
+                return Err((Exceeded::Reply, "ERR reply nested too deep"));
             }
-            if out.len() > REPLY_BYTES_MAX {
-                return Err(Exceeded::Reply.text());
+            if out.len() > bytes_max {
+                return Err((exceeded, exceeded.text()));
             }
             heap.strings.charge_copy(out.len() - start);
             if !heap.strings.spend(1) {

@@ -178,6 +178,11 @@ impl ClientMemory<'_> {
         self.0.memory_limit.0.spare_bytes.load(Relaxed) / COMMAND_RATIO
     }
 
+    /// The bytes that one command or transaction may collect from the partitions now. Joining them makes a copy.
+    pub fn collected_bytes_max(self) -> usize {
+        self.0.memory_limit.0.spare_bytes.load(Relaxed)
+    }
+
     /// Whether more may arrive of a command that has `bytes` so far. One that runs in pieces needs hardly any copies.
     pub(crate) fn takes_more_of(self, bytes: usize) -> bool {
         let spare = self.0.memory_limit.0.spare_bytes.load(Relaxed);

@@ -7,7 +7,7 @@ use ringfort_resp::{Protocol, ReplyWriter};
 
 use super::{Done, is_option};
 use crate::{
-    REPLY_BYTES_MAX, Store,
+    Store,
     error::CommandError,
     number::parse_i64,
     task::{BYTES_PER_STEP, Call, Pause, SEARCH, Started},
@@ -39,17 +39,18 @@ pub(super) fn write_optional(element: Option<Element<'_>>, reply: &mut ReplyWrit
     }
 }
 
-/// Rejects a reply above [`REPLY_BYTES_MAX`]. Callers can check the encoded size before writing anything, because an
-/// element is never shorter in a reply than in its encoding.
-pub(super) fn check_reply_len(encoded_len: usize) -> Done {
-    if encoded_len <= REPLY_BYTES_MAX { Ok(()) } else { Err(CommandError::ElementsTooLong) }
-}
-
 impl Call<'_> {
-    /// Fails if the reply has grown beyond [`REPLY_BYTES_MAX`].
+    /// Rejects a reply that would be too large. Callers can check the encoded size before writing anything, because an
+    /// element is never shorter in a reply than in its encoding.
+    #[inline]
+    pub(super) fn check_room(&self, encoded_len: usize) -> Done {
+        if encoded_len <= self.reply_bytes_max { Ok(()) } else { Err(CommandError::ElementsTooLong) }
+    }
+
+    /// Fails if the reply has grown too large.
     #[inline]
     pub(super) fn check_reply_len(&self) -> Done {
-        check_reply_len(self.reply.len() - self.start)
+        self.check_room(self.reply.len() - self.start)
     }
 
     /// Reserves room for `len` short parts, because growing a reply of megabytes would copy it without a chance to
@@ -57,7 +58,7 @@ impl Call<'_> {
     #[inline]
     pub(super) fn reserve(&mut self, len: usize) {
         if RESERVED_PARTS_MIN <= len {
-            self.reply.reserve(len.saturating_mul(RESERVED_PART_BYTES).min(REPLY_BYTES_MAX));
+            self.reply.reserve(len.saturating_mul(RESERVED_PART_BYTES).min(self.reply_bytes_max));
         }
     }
 

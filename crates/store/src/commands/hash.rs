@@ -6,7 +6,7 @@ use ringfort_resp::{Command, ReplyWriter};
 
 use super::{
     Done,
-    collection::{check_reply_len, random::Draw, remove_each, write_element, write_optional},
+    collection::{random::Draw, remove_each, write_element, write_optional},
     string::float::add,
 };
 use crate::{
@@ -74,7 +74,7 @@ pub(super) fn read_all(
         let hash = inputs.first().hash()?.at(inputs.now_ms);
         call.pace.spend(hash.due_steps()).await;
         if command == Command::HGetAll {
-            check_reply_len(hash.bytes_len())?;
+            call.check_room(hash.bytes_len())?;
             call.reply.map(hash.len());
             return call.write_all(hash.len(), hash.iter(), write_pair).await;
         }

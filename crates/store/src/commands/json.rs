@@ -18,7 +18,7 @@ use ringfort_resp::{Command, ReplyWriter, Rules};
 
 use super::{Done, is_option};
 use crate::{
-    REPLY_BYTES_MAX, Store,
+    Store,
     error::CommandError,
     keyspace::{KeyPlace, Reader},
     record::Kind,
@@ -188,7 +188,7 @@ impl<'a> Context<'a> {
             args: call.args,
             budget: Budget::new(&mut call.pace),
             reply: call.reply.reborrow(),
-            reply_len_max: call.start + REPLY_BYTES_MAX,
+            reply_len_max: call.start + call.reply_bytes_max,
         }
     }
 

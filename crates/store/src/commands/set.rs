@@ -8,7 +8,7 @@ use ringfort_resp::{Command, ReplyWriter};
 use super::{
     Done,
     collection::{
-        check_reply_len, parse_count,
+        parse_count,
         random::{Draw, Wanted, distinct, entries_at},
         remove_each, write_element,
     },
@@ -60,7 +60,7 @@ pub(super) fn smembers(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Repl
     let [key] = args else { return Err(CommandError::Arity("smembers")) };
     reader.walk(&[key], &[], reply, async |inputs, call| {
         let set = inputs.first().set()?;
-        check_reply_len(set.bytes_len())?;
+        call.check_room(set.bytes_len())?;
         call.reply.set(set.len());
         call.write_all(set.len(), set.iter(), write_element).await
     })

@@ -12,7 +12,7 @@ use ringfort_resp::{I64_DIGITS_MAX, ReplyWriter, format_i64};
 use self::bounded::Operand;
 use super::Done;
 use crate::{
-    REPLY_BYTES_MAX, Store, VALUE_BYTES_MAX,
+    Store, VALUE_BYTES_MAX,
     error::CommandError,
     keyspace::{KeyPlace, Reader},
     number::parse_i64,
@@ -81,7 +81,7 @@ pub(super) fn mget(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
     if reader.expired.is_empty() {
         // Each value takes its bytes, and at most 16 more for its length and line ends.
         let bytes: usize = values.iter().map(|value| value.map_or(0, <[u8]>::len) + 16).sum();
-        if bytes > REPLY_BYTES_MAX {
+        if bytes > reader.store().limit().reply_bytes_max() {
             return Err(CommandError::ReplyTooLong);
         }
         reply.array(values.len());

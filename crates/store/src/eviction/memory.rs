@@ -3,7 +3,7 @@
 use core::cell::Cell;
 
 use super::ghosts::Ghosts;
-use crate::{BloomDefaults, Thresholds};
+use crate::{BloomDefaults, MADE_BYTES_MAX, REPLY_BYTES_MAX, Thresholds};
 
 /// Highest value of `maxmemory-samples` that has an effect.
 pub(crate) const SAMPLES_MAX: u32 = 64;
@@ -114,10 +114,12 @@ pub struct MemoryLimit {
     pub thresholds: Thresholds,
     /// The sizes of new Bloom filters.
     pub bloom: BloomDefaults,
+    /// The memory that the smallest node can spare for one command, up to 512 MiB. It bounds replies and what SORT looks up.
+    pub command_bytes: u32,
 }
 
 /// Where each optional group begins among the numbers of an encoded [`MemoryLimit`].
-const OPTIONAL_GROUPS: [usize; 3] = [3, 8, 10];
+const OPTIONAL_GROUPS: [usize; 4] = [3, 8, 10, 14];
 
 impl Default for MemoryLimit {
     /// No limit, and Redis's defaults for the other settings.
@@ -130,6 +132,7 @@ impl Default for MemoryLimit {
             lfu_decay_min: 1,
             thresholds: Thresholds::default(),
             bloom: BloomDefaults::default(),
+            command_bytes: MADE_BYTES_MAX as u32,
         }
     }
 }
@@ -142,8 +145,9 @@ impl MemoryLimit {
     /// Encodes the limit, little endian: quota (8 bytes), policy (1), samples (4), LFU log factor (4), LFU decay time
     /// (4).
     ///
-    /// Three groups of numbers (4 bytes each) follow: five thresholds of hashes and sets, two of sorted sets, and four for
-    /// Bloom filters. Trailing groups that have their defaults are left out, as they always are below their feature levels.
+    /// Four groups of numbers (4 bytes each) follow: five thresholds of hashes and sets, two of sorted sets, four for Bloom
+    /// filters, and the bytes of a command. Trailing groups that have their defaults are left out, as they always are below
+    /// their feature levels.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = self.quota_bytes.to_le_bytes().to_vec();
         bytes.push(self.policy as u8);
@@ -162,7 +166,8 @@ impl MemoryLimit {
     fn words(&self) -> Vec<u32> {
         let (hashes_and_sets, sorted_sets) = self.thresholds.to_words();
         let eviction = [self.samples, self.lfu_log_factor, self.lfu_decay_min];
-        [&eviction[..], &hashes_and_sets, &sorted_sets, &self.bloom.to_words()].concat()
+        [&eviction[..], &hashes_and_sets, &sorted_sets, &self.bloom.to_words(), &[self.command_bytes]]
+            .concat()
     }
 
     /// Decodes what [`MemoryLimit::encode`] wrote; `None` if it is malformed.
@@ -176,7 +181,8 @@ impl MemoryLimit {
         }
         let (&[samples, lfu_log_factor, lfu_decay_min], rest) = words.split_first_chunk()?;
         let (hashes_and_sets, rest) = rest.split_first_chunk()?;
-        let (sorted_sets, bloom) = rest.split_first_chunk()?;
+        let (sorted_sets, rest) = rest.split_first_chunk()?;
+        let (&command_bytes, bloom) = rest.split_last()?;
         Some(Self {
             quota_bytes: u64::from_le_bytes(*quota),
             policy: Policy::ALL.iter().find(|(_, p)| *p as u8 == *policy).map(|(_, policy)| *policy)?,
@@ -185,7 +191,14 @@ impl MemoryLimit {
             lfu_decay_min,
             thresholds: Thresholds::from_words(*hashes_and_sets, *sorted_sets),
             bloom: BloomDefaults::from_words(bloom.try_into().ok()?),
+            command_bytes,
         })
+    }
+
+    /// The size of the largest reply.
+    #[inline]
+    pub fn reply_bytes_max(&self) -> usize {
+        REPLY_BYTES_MAX.min(self.command_bytes as usize)
     }
 }
 
@@ -403,9 +416,11 @@ mod tests {
             let bloom = BloomDefaults { error_bits: 0.003_f64.to_bits(), ..Default::default() };
             let limit = MemoryLimit { bloom, ..Default::default() };
             assert_eq!((MemoryLimit::decode(&limit.encode()), limit.encode().len()), (Some(limit), 65));
+            let limit = MemoryLimit { command_bytes: 1 << 20, ..Default::default() };
+            assert_eq!((MemoryLimit::decode(&limit.encode()), limit.encode().len()), (Some(limit), 69));
         }
         assert_eq!(Policy::parse("allkeys"), None);
-        for len in (0..80).filter(|len| ![21, 41, 49, 65].contains(len)) {
+        for len in (0..80).filter(|len| ![21, 41, 49, 65, 69].contains(len)) {
             assert_eq!(MemoryLimit::decode(&vec![0; len]), None, "{len} bytes");
         }
         assert_eq!(MemoryLimit::decode(&[9; 21]), None);

@@ -19,7 +19,7 @@ const FREED_AT_ONCE_PIECES: usize = 64;
 const FREED_AT_ONCE_CHUNKS: u64 = 32;
 
 impl Store {
-    /// Creates an empty scratch store with this store's database, feature level and thresholds.
+    /// Creates an empty scratch store with this store's database, feature level, thresholds and limit on replies.
     pub(crate) fn new_scratch(&self) -> Self {
         let host = Some(Box::new(Self::new(0, 0)));
         let mut scratch = Self { database: self.database, rules: self.rules, host, ..Self::new(0, 0) };
@@ -28,7 +28,8 @@ impl Store {
         scratch.set_importing(self.is_importing);
         scratch.set_loading(self.loading());
         scratch.set_following(if self.is_importing { u32::MAX } else { 0 });
-        scratch.set_limit(MemoryLimit { thresholds: *self.thresholds(), ..MemoryLimit::default() });
+        let MemoryLimit { thresholds, command_bytes, .. } = *self.limit();
+        scratch.set_limit(MemoryLimit { thresholds, command_bytes, ..MemoryLimit::default() });
         scratch
     }
 

@@ -110,7 +110,8 @@ impl<'a> Reader<'a> {
         body: &impl AsyncFn(Inputs<'_>, &mut Call<'_>) -> Result<T, CommandError>,
     ) -> (Option<Result<T, CommandError>>, usize) {
         let (keyspace, database, now_ms) = (Keyspace::Here(self.store()), self.database, self.now_ms());
-        let mut call = Call::new(args, reply, Pace::of_trial(self.steps.saturating_mul(TURNS_AT_ONCE)));
+        let mut call =
+            Call::new(self.store(), args, reply, Pace::of_trial(self.steps.saturating_mul(TURNS_AT_ONCE)));
         let work_before = self.store().work();
         let made = poll(pin!(body(Inputs { values, keyspace, database, now_ms }, &mut call)));
         self.store().count_work(call.pace.spent());

@@ -94,7 +94,7 @@ impl Store {
             let check = async |_: &Stream, _: &mut Pace| Ok(());
             return Ok(Some(self.edit_streams_later(keys, args, reply.protocol(), check, change)));
         }
-        let mut call = Call::new(args, reply, Pace::UNLIMITED);
+        let mut call = Call::new(self, args, reply, Pace::UNLIMITED);
         for key in keys {
             self.edit_stream(key, |stream| at_once(change(stream, &mut call)))?;
         }

@@ -1,7 +1,7 @@
 //! What the map records so that `maxmemory` and the partitions can follow the nodes. All of this needs level 10.
 
 use super::ClusterMap;
-use crate::settings::{AUTO, MAXMEMORY};
+use crate::settings::{AUTO, MAXMEMORY, SCRIPT_BYTES};
 use ringfort_ring::NodeId;
 use ringfort_ring::room::{Capacity, Rooms, capacity};
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,8 @@ const MEMORY_RATIO: u64 = 2;
 pub const PROXY_RATIO: u64 = 8;
 /// The least memory that a node may use beside the data that its key `memory` allows.
 const BUFFER_BYTES_MIN: u64 = 128 << 20;
+/// One command may have a node's memory divided by this. A full node has twice that free, which leaves room for a copy.
+const COMMAND_RATIO: u64 = 16;
 
 /// Which keys are `"auto"`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +69,22 @@ impl ClusterMap {
             (0, holders) => (machine.bytes - machine.bytes / PROXY_RATIO) / holders,
             (room, _) => machine.bytes.min(room.saturating_add(room.max(BUFFER_BYTES_MIN))),
         })
+    }
+
+    /// The memory that every node can spare for one command. All replicas must refuse the same commands, so the smallest
+    /// node decides.
+    pub fn command_bytes(&self) -> u64 {
+        let holders =
+            self.nodes.iter().filter(|node| node.weight > 0 && self.rules().fits_commands_to_memory());
+        holders
+            .filter_map(|node| self.memory_of(&node.id))
+            .min()
+            .map_or(u64::MAX, |bytes| bytes / COMMAND_RATIO)
+    }
+
+    /// The setting `script-bytes`, or less if a node could not spare that much.
+    pub fn script_bytes(&self) -> u64 {
+        self.setting_integer(SCRIPT_BYTES).cast_unsigned().min(self.command_bytes())
     }
 
     /// The number of nodes that are to hold data on a machine, and at least 1.

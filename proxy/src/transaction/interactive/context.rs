@@ -142,8 +142,8 @@ pub(super) struct Context {
 impl Context {
     pub(super) fn new(start: Start, exchange: Arc<Mutex<Exchange>>) -> Self {
         let Start { shared, map, command, holds, seed, strategy, needs } = start;
-        let setting = |name| map.setting_integer(name).cast_unsigned();
-        let (units, bytes) = (setting(settings::SCRIPT_UNITS), setting(settings::SCRIPT_BYTES));
+        let (units, bytes) =
+            (map.setting_integer(settings::SCRIPT_UNITS).cast_unsigned(), map.script_bytes());
         let first_hold =
             |Granted { partition, number, slots }| (partition, vec![Hold { number, slots, draft: 0 }]);
         Self {
@@ -206,7 +206,17 @@ impl Context {
         let bytes = answers_bytes + self.bytes();
         let before = core::mem::replace(&mut self.counted_bytes, bytes);
         let others = self.shared.bytes.fetch_add(bytes.wrapping_sub(before), Relaxed) - before;
-        if bytes > SMALL_BYTES && others > WORKER_BYTES_MAX { Err(Stop::WorkerFull) } else { Ok(()) }
+        if bytes <= SMALL_BYTES {
+            return Ok(());
+        }
+        let spare = self.shared.spare_bytes();
+        if bytes > spare.saturating_mul(2) {
+            return Err(Stop::at_limit(
+                "ERR the transaction or script holds too much",
+                "the memory of this server",
+            ));
+        }
+        if others > WORKER_BYTES_MAX.min(spare) { Err(Stop::WorkerFull) } else { Ok(()) }
     }
 
     /// Checks that the execution may go on with another command. Other clients are waiting for its slots.

@@ -13,7 +13,7 @@ use super::{OUT_OF_MEMORY, PartitionMachine};
 use ringfort_lua::Exceeded;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_session::script_client;
-use ringfort_store::{Store, Task};
+use ringfort_store::{REPLY_BYTES_MAX, Store, Task};
 use ringfort_wire::script::ROAMS;
 
 /// Most bytes of an abort's error that precede its explanation. The error can quote a function's name of any length.
@@ -35,6 +35,8 @@ pub(super) enum Limit {
     Messages,
     /// The replies of an EXEC, with the messages of its scripts.
     Replies,
+    /// A reply that only a cluster of small nodes refuses.
+    SpareMemory,
     /// The commands that a script issues in a distributed transaction.
     Writes,
     /// The changed values that a distributed transaction keeps for one hold.
@@ -52,6 +54,12 @@ pub(super) enum Limit {
 }
 
 impl Limit {
+    /// The limit to name for a reply that is too large: this one, unless the nodes' memory has lowered it.
+    pub(super) fn or_spare_memory(self, store: &Store) -> Self {
+        let is_reply = matches!(self, Self::Replies | Self::Command(ringfort_store::Limit::Reply));
+        if is_reply && store.limit().reply_bytes_max() < REPLY_BYTES_MAX { Self::SpareMemory } else { self }
+    }
+
     /// What a client is told of the limit; `None` if the interpreter itself or a command has failed.
     fn name(self) -> Option<String> {
         let name = match self {
@@ -65,6 +73,7 @@ impl Limit {
             Self::Draft => "256 MiB of changed values in one partition",
             Self::Messages => "8 MiB of messages",
             Self::Replies => "48 MiB of replies, of which 24 MiB may be messages",
+            Self::SpareMemory => "a 16th of the smallest node's memory",
         };
         Some(name.to_owned())
     }
@@ -120,7 +129,7 @@ pub(super) fn check_command(
         return Err(Abort::new(Limit::ReservedKey, b"ERR the key is reserved for blocked clients"));
     }
     if let Some(limit) = refusal {
-        return Err(Abort::new(Limit::Command(limit), reply));
+        return Err(Abort::new(Limit::Command(limit).or_spare_memory(store), reply));
     }
     if store.undo_bytes() > undo_bytes_max {
         return Err(Abort::new(Limit::UndoBytes, b"ERR script exceeded its memory, in the undo log"));

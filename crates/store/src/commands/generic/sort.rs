@@ -251,13 +251,14 @@ impl<'a> Query<'a> {
     ) -> Result<(Texts, usize), CommandError> {
         let (mut texts, mut bytes) = (Texts::default(), 0);
         let mut fetched = self.fetched;
+        let bytes_max = inputs.look(|reader| reader.store().limit().command_bytes as usize);
         for element in elements {
             let copy = |found: Element<'_>| [b"+", found.text(&mut Digits::default())].concat();
             let (text, steps) =
                 weigh(self.by, &mut fetched, element, inputs, |found| found.map(copy).unwrap_or_default())?;
             bytes += text.len();
-            if MADE_BYTES_MAX < bytes {
-                return Err(CommandError::SortTooLarge);
+            if bytes > bytes_max {
+                return Err(CommandError::SortTooLarge(bytes_max));
             }
             texts.push(&text);
             pace.spend(steps).await;
@@ -375,7 +376,7 @@ async fn list_of_sorted(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<ListM
             });
             if bytes_max < list.as_list().bytes_len() {
                 call.garbage.extend(list.into_large());
-                return Err(CommandError::SortTooLarge);
+                return Err(CommandError::SortTooLarge(MADE_BYTES_MAX));
             }
             call.pace.spend(APPEND + steps).await;
         }

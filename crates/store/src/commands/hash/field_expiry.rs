@@ -7,10 +7,7 @@ use ringfort_resp::{Command, ReplyWriter};
 use super::find;
 use crate::{
     Event, Store,
-    commands::{
-        Done,
-        collection::{check_reply_len, write_optional},
-    },
+    commands::{Done, collection::write_optional},
     error::CommandError,
     keyspace::{Reader, changes::Cause},
     record::Record,
@@ -150,7 +147,7 @@ async fn get(hash: &mut HashMut, expiry: Expiry, call: &mut Call<'_>) -> Done {
     let mut bytes = 0;
     for field in call.args {
         bytes += REPLY_OVERHEAD_BYTES + value_len(hash, field);
-        check_reply_len(bytes)?;
+        call.check_room(bytes)?;
         call.pace.spend(hash.as_hash().search_steps()).await;
     }
     call.reply.array(call.args.len());

@@ -7,7 +7,7 @@ use ringfort_resp::{Command, ReplyWriter};
 
 use super::write_ranked;
 use crate::Store;
-use crate::commands::collection::{REPLY_ELEMENT_BYTES_MIN, Shape, check_reply_len};
+use crate::commands::collection::{REPLY_ELEMENT_BYTES_MIN, Shape};
 use crate::commands::{Done, is_option};
 use crate::error::CommandError;
 use crate::keyspace::Reader;
@@ -308,7 +308,7 @@ pub(crate) fn read(
             return Ok(());
         }
         let (mut entries, bytes) = join.entries(&mut call.pace).await;
-        check_reply_len(entries.len() * REPLY_ELEMENT_BYTES_MIN)?;
+        call.check_room(entries.len() * REPLY_ELEMENT_BYTES_MIN)?;
         call.pace.sort(&mut entries, bytes, Entry::by_score).await;
         let shape = Shape::new(join.options.has_scores, &call.reply);
         shape.write_head(entries.len(), &mut call.reply);

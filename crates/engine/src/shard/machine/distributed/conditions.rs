@@ -14,6 +14,7 @@ pub(crate) struct Conditions {
     pub(in crate::shard::machine) rules: Rules,
     thresholds: Thresholds,
     bloom: BloomDefaults,
+    command_bytes: u32,
     /// Whether the hold is that of an import.
     pub(in crate::shard::machine) is_import: bool,
 }
@@ -26,6 +27,7 @@ impl PartitionMachine {
             rules: self.rules,
             thresholds: *self.store.thresholds(),
             bloom: self.store.limit().bloom,
+            command_bytes: self.store.limit().command_bytes,
             is_import: false,
         }
     }
@@ -61,7 +63,12 @@ impl Conditions {
     }
 
     fn applied_to(self, limit: MemoryLimit) -> MemoryLimit {
-        MemoryLimit { thresholds: self.thresholds, bloom: self.bloom, ..limit }
+        MemoryLimit {
+            thresholds: self.thresholds,
+            bloom: self.bloom,
+            command_bytes: self.command_bytes,
+            ..limit
+        }
     }
 
     /// Appends the time (8), the level (2), and the length (4) and the bytes of a default limit with these sizes.
@@ -74,6 +81,7 @@ impl Conditions {
     pub(super) fn decode(r: &mut Reader<'_>, is_import: bool) -> Result<Self, WireError> {
         let (time_ms, rules) = (r.u64()?, Rules::at(r.u16()?));
         let limit = MemoryLimit::decode(r.bytes()?).ok_or_else(|| r.malformed())?;
-        Ok(Self { time_ms, rules, thresholds: limit.thresholds, bloom: limit.bloom, is_import })
+        let MemoryLimit { thresholds, bloom, command_bytes, .. } = limit;
+        Ok(Self { time_ms, rules, thresholds, bloom, command_bytes, is_import })
     }
 }

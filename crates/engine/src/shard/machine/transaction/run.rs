@@ -231,11 +231,19 @@ impl Run {
         while self.running.is_none() {
             // The writes of a dry run travel with its replies.
             let tried_bytes = self.tried.as_ref().map_or(0, |tried| TRIED_FRAMING_BYTES + tried.bytes.len());
-            self.is_too_large |=
-                REPLY_BYTES_MAX < reply.len() - self.start + self.published.len() + tried_bytes;
+            let (reply_bytes, bytes_max) =
+                (reply.len() - self.start, keyspace.store().limit().reply_bytes_max());
+            self.is_too_large |= reply_bytes + self.published.len() + tried_bytes > bytes_max;
+            if reply_bytes > bytes_max / 4 && !self.is_too_large {
+                // A buffer that grows is in memory twice while it is copied. Reserved pages cost nothing until they are written.
+                reply.buffer().reserve_exact(2 * bytes_max - reply_bytes);
+            }
             if self.is_too_large {
                 if self.limits.is_some() {
-                    return Err(Abort::new(Limit::Replies, REPLIES_TOO_LARGE));
+                    return Err(Abort::new(
+                        Limit::Replies.or_spare_memory(keyspace.store()),
+                        REPLIES_TOO_LARGE,
+                    ));
                 }
                 // Without an undo log a transaction must not stop halfway, so it goes on and discards its output.
                 reply.truncate(self.start);
