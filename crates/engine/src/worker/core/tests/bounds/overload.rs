@@ -1,6 +1,7 @@
 //! Tests of a worker whose turns are long, or whose partitions are held up by scripts.
 
 use super::*;
+use ringfort_wire::distributed::{AttemptId, Step};
 use std::cell::Cell;
 
 const LONG_SCRIPT: &str = "for i = 1, 2e7 do end return 1";
@@ -136,6 +137,31 @@ fn a_worker_reports_its_work_after_each_long_turn() {
     }
     leader.drain();
     assert!(leader.reports.iter().filter(|report| **report == Working::Request(id(1, 1))).count() >= 10);
+}
+
+#[test]
+fn a_read_that_waits_for_a_hold_is_reported_only_while_its_partition_commits() {
+    let mut leader = Leader::new(&ClusterMap { fsync: true, ..sample_map() });
+    let (attempt, home, slots) = (AttemptId::new(1, 1), PartitionId(0), vec![slot_of(b"k")]);
+    let hold =
+        Step::Hold { id: attempt, number: 0, home, may_wait: true, known_fence: u64::MAX, growth: 0, slots };
+    leader.submit(0, "k", RequestKind::Write, &hold.encode());
+    leader.run(5_000);
+    leader.read(id(1, 1), Command::Get, &["k"]);
+    let is_reported = |leader: &mut Leader| {
+        leader.drain();
+        std::mem::take(&mut leader.reports).contains(&Working::Request(id(1, 1)))
+    };
+    leader.run(150_000);
+    assert!(is_reported(&mut leader));
+
+    // All disks hang, so this write stays uncommitted.
+    leader.cluster.job_us = [10_000_000; 3];
+    leader.submit(0, "k", RequestKind::Write, &encode(Command::Set, &["k", "v"]));
+    leader.run(550_000);
+    assert!(is_reported(&mut leader));
+    leader.run(150_000);
+    assert!(!is_reported(&mut leader) && leader.group_of("k").raft().is_leader());
 }
 
 /// The turns that a script of many slices takes beside `overdue` scripts, if other work takes `other_us` in each turn.
