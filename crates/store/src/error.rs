@@ -281,6 +281,9 @@ pub(crate) enum CommandError {
     /// RESTORE of a value that the store cannot hold.
     #[error("ERR Bad data format: Ringfort has no {0} yet")]
     NotRestored(&'static str),
+    /// A short command would make a value above [`MemoryLimit::command_bytes`](crate::MemoryLimit::command_bytes).
+    #[error("ERR the value would take more than a 16th of the smallest node's memory")]
+    NoSpareMemory,
     /// RESTORE of a payload that expands too far; not in Redis.
     #[error("ERR the payload, or a listpack in it, is too large; copy the value in parts")]
     RestoreTooLarge,
@@ -380,6 +383,7 @@ impl CommandError {
             | Self::DumpTooLong => Some(Limit::Reply),
             Self::LcsTooLarge
             | Self::SortTooLarge(_)
+            | Self::NoSpareMemory
             | Self::RestoreTooLarge
             | Self::RestoreUnpacksTooFar
             | Self::Stream(StreamError::NamesTooLong) => Some(Limit::Expansion),

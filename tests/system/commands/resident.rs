@@ -178,7 +178,7 @@ fn the_log_and_status_warn_of_a_share_that_does_not_fit() {
 }
 
 #[test]
-fn a_reply_or_a_script_that_would_not_fit_is_refused() {
+fn a_reply_a_value_or_a_script_that_would_not_fit_is_refused() {
     let cluster = small_node("noeviction");
     let mut client = Client::connect(cluster.addresses[0].proxy);
     assert_eq!(client.call("SETRANGE {k}v 999999 v"), ":1000000\r\n");
@@ -194,6 +194,17 @@ fn a_reply_or_a_script_that_would_not_fit_is_refused() {
             .call("SORT {k}list BY {k}* ALPHA")
             .starts_with("-ERR the patterns of SORT find more than 16 MiB")
     );
+
+    for (line, error) in [
+        ("SORT {k}list BY nosort GET {k}* STORE {k}made", "find more than 16 MiB"),
+        ("SETRANGE {k}made 20000000 v", "a 16th of the smallest node's memory"),
+        ("SETBIT {k}made 160000000 1", "a 16th of the smallest node's memory"),
+        ("BITFIELD {k}made SET u8 160000000 1", "a 16th of the smallest node's memory"),
+        ("BF.RESERVE {k}made 0.01 15000000", "a 16th of the smallest node's memory"),
+    ] {
+        contains(client.call(line), error).unwrap();
+    }
+    assert_eq!(client.call("EXISTS {k}made"), ":0\r\n");
 
     let transaction = format!("MULTI; INCR {{k}}count{}; EXEC", "; GET {k}v".repeat(40));
     let replies = pipeline(&mut client, &transaction);

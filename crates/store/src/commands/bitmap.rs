@@ -83,7 +83,8 @@ pub(super) fn setbit(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<
     let new = parse_i64(bit).and_then(as_bit).ok_or(BitError::BitToSet)?;
     let (found, value) = store.touch_flat(key, Kind::String)?;
     check_value_len(offset / 8 + 1)?;
-    let old = bit_at(value.unwrap_or_default(), offset);
+    let (old, old_len) = (bit_at(value.unwrap_or_default(), offset), value.map_or(0, <[u8]>::len));
+    store.limit().check_extension(old_len, offset / 8 + 1)?;
     // `old` is `None` past the end, so setting even a 0 there extends the string.
     if old != Some(new) {
         store.edit_flat_parts(found, offset / 8 + 1, core::iter::once(offset / 8..offset / 8 + 1), |value| {

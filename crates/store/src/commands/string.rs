@@ -172,6 +172,7 @@ pub(super) fn append(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut
     let old_len = store.touch(place, key, now_ms).map(Record::string).transpose()?.map(<[u8]>::len);
     let len = old_len.unwrap_or(0).saturating_add(suffix.len());
     check_value_len(len)?;
+    store.limit().check_extension(old_len.unwrap_or(0), len)?;
     match old_len {
         None => store.put(place, Content::new(place.name(key), suffix, None)),
         // As in Redis, appending nothing still counts as a write to the key.

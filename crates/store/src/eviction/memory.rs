@@ -3,6 +3,7 @@
 use core::cell::Cell;
 
 use super::ghosts::Ghosts;
+use crate::error::CommandError;
 use crate::{BloomDefaults, MADE_BYTES_MAX, REPLY_BYTES_MAX, Thresholds};
 
 /// Highest value of `maxmemory-samples` that has an effect.
@@ -114,7 +115,8 @@ pub struct MemoryLimit {
     pub thresholds: Thresholds,
     /// The sizes of new Bloom filters.
     pub bloom: BloomDefaults,
-    /// The memory that the smallest node can spare for one command, up to 512 MiB. It bounds replies and what SORT looks up.
+    /// The memory that the smallest node can spare for one command, up to 512 MiB. It bounds replies, and the values that
+    /// short commands make.
     pub command_bytes: u32,
 }
 
@@ -193,6 +195,19 @@ impl MemoryLimit {
             bloom: BloomDefaults::from_words(bloom.try_into().ok()?),
             command_bytes,
         })
+    }
+
+    /// Checks that a command may extend a value from `old_len` to `len` bytes. The budgets admit one write of any size, so
+    /// without this check a few bytes of input could exceed the memory of all replicas.
+    #[inline]
+    pub(crate) fn check_extension(&self, old_len: usize, len: usize) -> Result<(), CommandError> {
+        let bytes_max = self.command_bytes as usize;
+        // A cluster that can spare the most has only the fixed limits, with their own errors.
+        if len > old_len.max(bytes_max) && bytes_max < MADE_BYTES_MAX {
+            Err(CommandError::NoSpareMemory)
+        } else {
+            Ok(())
+        }
     }
 
     /// The size of the largest reply.

@@ -286,7 +286,7 @@ pub static ALL: &[Setting] = &[
         "script-bytes",
         Kind::Memory,
         "268435456",
-        "Bytes that one run of a script may hold. The undo log of a script or transaction may take as much.",
+        "Bytes that one run of a script, and its undo log, may hold. At most a 16th of the smallest node's memory counts.",
     ),
     Setting {
         level: level::LONG_HOLDS,

@@ -26,8 +26,10 @@ pub(crate) fn bitfield(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &m
         return Ok(());
     };
     let (found, value) = store.touch_flat(key, Kind::String)?;
-    let (grows, mut changed) = (value.map_or(0, <[u8]>::len) < len_min, 0);
+    let old_len = value.map_or(0, <[u8]>::len);
+    let (grows, mut changed) = (old_len < len_min, 0);
     check_value_len(len_min)?;
+    store.limit().check_extension(old_len, len_min)?;
     store.edit_flat_parts(found, len_min, accesses.written_bytes(), |value| {
         changed = accesses.write(value, grows, reply);
         changed != 0

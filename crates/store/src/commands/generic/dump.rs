@@ -36,6 +36,10 @@ const CHUNK_BYTES: usize = 16 << 10;
 /// Maximum size of one part of a payload after decompression: room for a field and its value.
 const PART_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
+/// A restored value may have this multiple of the bytes that a short command may make, so that the largest
+/// payload that a small node takes still has room to unpack.
+const RESTORED_RATIO: usize = 2;
+
 const DUPLICATE: CommandError = CommandError::Payload(PayloadError::Value(ReadError::Duplicate));
 
 /// `DUMP key`: the serialised value, or nil if the key is missing or a lock.
@@ -347,7 +351,7 @@ fn unsupported(foreign: &Foreign) -> CommandError {
 
 /// Verifies the checksum of an opened payload, builds its value, and replies OK.
 async fn decode(parts: Parts<'_>, inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<Restored, CommandError> {
-    let rules = inputs.look(|reader| reader.store().rules);
+    let (rules, limit) = inputs.look(|reader| (reader.store().rules, *reader.store().limit()));
     let parts = with_rules(parts, rules);
     let has_timed = rules.restores_streams();
     if let Some(pieces) = parts.stream().filter(|_| has_timed) {
@@ -368,6 +372,7 @@ async fn decode(parts: Parts<'_>, inputs: Inputs<'_>, call: &mut Call<'_>) -> Re
     let (mut value, mut bytes) = (Restored::new(&first, inputs.thresholds())?, 0);
     for part in [Ok(first)].into_iter().chain(parts) {
         let added = async { value.add(part?, &mut bytes, &mut call.pace).await }.await;
+        let added = added.and_then(|()| limit.check_extension(0, bytes / RESTORED_RATIO));
         if let Err(error) = added {
             // The partial value may be large, so free it incrementally instead of dropping it here.
             call.garbage.extend(value.into_large());

@@ -14,7 +14,7 @@ use ringfort_resp::{Rules, SORT_IN_SCRIPT};
 use ringfort_ring::{ImpliedTags, Slot};
 
 use crate::{
-    MADE_BYTES_MAX, Store,
+    Store,
     commands::{
         Done,
         collection::write_optional,
@@ -368,7 +368,8 @@ async fn write_query(query: &Query<'_>, inputs: Inputs<'_>, call: &mut Call<'_>)
 async fn list_of_sorted(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<ListMut, CommandError> {
     let query = Query::parse(Command::Sort, call.args, PatternSlots::Any)?;
     let mut list = ListMut::building();
-    let bytes_max = MADE_BYTES_MAX.max(inputs.first().size().1);
+    let made_bytes_max = inputs.look(|reader| reader.store().limit().command_bytes as usize);
+    let bytes_max = made_bytes_max.max(inputs.first().size().1);
     for element in query.elements(inputs, &mut call.pace).await? {
         for get in &query.gets {
             let ((), steps) = follow(*get, element, inputs, |found| {
@@ -376,7 +377,7 @@ async fn list_of_sorted(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<ListM
             });
             if bytes_max < list.as_list().bytes_len() {
                 call.garbage.extend(list.into_large());
-                return Err(CommandError::SortTooLarge(MADE_BYTES_MAX));
+                return Err(CommandError::SortTooLarge(made_bytes_max));
             }
             call.pace.spend(APPEND + steps).await;
         }

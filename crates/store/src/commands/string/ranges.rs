@@ -48,6 +48,7 @@ pub(crate) fn setrange(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &m
     }
     let end = offset.saturating_add(patch.len());
     check_value_len(end)?;
+    store.limit().check_extension(old_len.unwrap_or(0), end)?;
     if old_len.is_some() {
         store.overwrite(place, key, offset, patch);
     } else {

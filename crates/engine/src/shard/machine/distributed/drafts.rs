@@ -37,11 +37,11 @@ pub(in crate::shard::machine) struct Charge {
 }
 
 impl DraftAccount {
-    /// Counts `bytes`; `None` if the worker has no room for them.
-    pub(in crate::shard::machine) fn charge(&self, bytes: u64) -> Option<Charge> {
+    /// Counts `bytes`; `None` if the worker has no room for them, or its drafts would exceed `spare_bytes`.
+    pub(in crate::shard::machine) fn charge(&self, bytes: u64, spare_bytes: u64) -> Option<Charge> {
         let total = self.0.fetch_add(bytes, Relaxed) + bytes;
         let charge = Charge { account: self.clone(), bytes };
-        (total <= WORKER_DRAFT_BYTES_MAX).then_some(charge)
+        (total <= WORKER_DRAFT_BYTES_MAX.min(spare_bytes)).then_some(charge)
     }
 }
 

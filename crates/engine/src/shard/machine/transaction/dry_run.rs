@@ -324,7 +324,7 @@ impl DryRun {
                         return None;
                     }
                     (kept.number, kept.growth, kept.charge) = (self.options.number, self.growth.bytes, None);
-                    let answer = match charge(kept, account) {
+                    let answer = match charge(kept, account, store) {
                         Ok(()) => tried(&self.out, writes, *work, &self.expiry),
                         Err(error) => {
                             draft.take().into_iter().for_each(|draft| store.draft_discard(draft.keys));
@@ -419,11 +419,14 @@ fn is_plain_part(commands: &[u8]) -> bool {
 ///
 /// # Errors
 /// The draft is too large, or the worker has too many others. Holds the answer to the `Try`.
-fn charge(draft: &mut HoldDraft, account: &DraftAccount) -> Result<(), Vec<u8>> {
+fn charge(draft: &mut HoldDraft, account: &DraftAccount, store: &Store) -> Result<(), Vec<u8>> {
     if draft.keys.bytes() > DRAFT_BYTES_MAX {
         return Err(Abort::new(Limit::Draft, DRAFT_TOO_LARGE).reply(DISCARDED));
     }
-    draft.charge = Some(account.charge(draft.keys.bytes()).ok_or_else(|| NO_ROOM_FOR_DRAFT.to_vec())?);
+    // A command that copies between slots has both its source and its result in drafts.
+    let spare_bytes = 2 * u64::from(store.limit().command_bytes);
+    draft.charge =
+        Some(account.charge(draft.keys.bytes(), spare_bytes).ok_or_else(|| NO_ROOM_FOR_DRAFT.to_vec())?);
     Ok(())
 }
 

@@ -128,9 +128,9 @@ fn a_draft_ends_with_its_hold() {
     for end in [release(1, ALL_HOLDS), resolve(1), run(1, &[]), commit(1, 0, &[], &[])] {
         let mut p = Partition::new();
         Series::begin(&mut p, 1, "b").keep(&mut p, &["SET b 1"]);
-        assert!(p.drafts.charge(WORKER_DRAFT_BYTES_MAX).is_none());
+        assert!(p.drafts.charge(WORKER_DRAFT_BYTES_MAX, u64::MAX).is_none());
         p.send(&end);
-        assert!(p.drafts.charge(WORKER_DRAFT_BYTES_MAX).is_some());
+        assert!(p.drafts.charge(WORKER_DRAFT_BYTES_MAX, u64::MAX).is_some());
         assert_eq!(Series::begin(&mut p, 1, "b").keep(&mut p, &["GET b"]), "*1|$-1");
     }
 }
@@ -269,13 +269,13 @@ fn a_draft_beyond_its_limit_is_dropped() {
         add(9).ends_with("Nothing was changed; the limit is 256 MiB of changed values in one partition.")
     );
     assert_eq!(series.keep(&mut p, &["EXISTS {b}1"]), "Lost");
-    assert!(p.drafts.charge(WORKER_DRAFT_BYTES_MAX).is_some());
+    assert!(p.drafts.charge(WORKER_DRAFT_BYTES_MAX, u64::MAX).is_some());
 }
 
 #[test]
 fn a_worker_with_too_many_drafts_refuses_more() {
     let mut p = Partition::new();
-    let _of_others = p.drafts.charge(WORKER_DRAFT_BYTES_MAX - 1000);
+    let _of_others = p.drafts.charge(WORKER_DRAFT_BYTES_MAX - 1000, u64::MAX);
     let mut series = Series::begin(&mut p, 1, "b");
     for _ in 0..20 {
         assert_eq!(series.keep(&mut p, &["SETRANGE b 499 x"]), "*1|:500", "a draft counts once");
