@@ -102,6 +102,13 @@ pub(crate) struct Call<'a> {
     pub(crate) reply_bytes_max: usize,
 }
 
+/// The future of a command's closure. Tasks are rare, so they box their closures and share one copy of the code around them.
+type Boxed<'a, T = ()> = Pin<Box<dyn Future<Output = Result<T, CommandError>> + 'a>>;
+/// The work of a task.
+type BoxedBody = Box<dyn for<'a> FnOnce(&'a RefCell<Store>, &'a mut Call<'_>) -> Boxed<'a>>;
+/// The change that a task makes to a collection.
+type BoxedChange<C> = Box<dyn for<'a> FnOnce(&'a mut C, &'a mut Call<'_>) -> Boxed<'a>>;
+
 impl Task {
     fn new(
         args: &[&[u8]],
@@ -109,6 +116,10 @@ impl Task {
         steps: usize,
         body: impl AsyncFnOnce(&RefCell<Store>, &mut Call<'_>) -> Result<(), CommandError> + 'static,
     ) -> Self {
+        Self::of_boxed(args, protocol, steps, Box::new(|store, call| Box::pin(body(store, call))))
+    }
+
+    fn of_boxed(args: &[&[u8]], protocol: Protocol, steps: usize, body: BoxedBody) -> Self {
         let lent = Rc::new(RefCell::new(Store::new(0, 0)));
         let (store, args) = (Rc::clone(&lent), args.iter().collect::<Texts>());
         let paused_at = Rc::new(Cell::new(0));
@@ -321,7 +332,10 @@ impl Store {
         let long = long.inspect_err(|_| call.reply.truncate(call.start))?;
         self.changes.count.raise_to(call.changed);
         call.garbage.into_iter().for_each(|part| self.garbage.push_large(part));
-        Ok(long.map(|change| self.edit_later((place, key), args, reply.protocol(), change)))
+        Ok(long.map(|change| {
+            let change: BoxedChange<C> = Box::new(|collection, call| Box::pin(change(collection, call)));
+            self.edit_later((place, key), args, reply.protocol(), change)
+        }))
     }
 
     /// Creates a task that changes a copy of the collection, and swaps it in at the end. A snapshot between two turns
@@ -332,7 +346,7 @@ impl Store {
         (place, key): (KeyPlace, &[u8]),
         args: &[&[u8]],
         protocol: Protocol,
-        change: impl AsyncFnOnce(&mut C, &mut Call<'_>) -> Result<(), CommandError> + 'static,
+        change: BoxedChange<C>,
     ) -> Task {
         let value = self.find(place, key).map(Record::value).unwrap_or_default();
         let (mut copy, key) = (value.open::<C>(*self.thresholds()), key.to_vec());

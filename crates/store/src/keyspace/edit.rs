@@ -49,6 +49,7 @@ impl Store {
     }
 
     /// Like [`Store::edit`], for a caller that counts the work of `change` itself.
+    #[inline]
     pub(crate) fn edit_with<C: Collection, T>(
         &mut self,
         place: KeyPlace,
@@ -56,6 +57,22 @@ impl Store {
         pass: Pass,
         change: impl FnOnce(&mut C) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
+        let (mut change, mut result) = (Some(change), None);
+        self.edit_either_form(place, key, pass, &mut |collection| {
+            result = change.take().map(|change| change(collection)).transpose()?;
+            Ok(())
+        })?;
+        result.ok_or(CommandError::WrongType)
+    }
+
+    /// Takes `change` by reference, so that this code is compiled once for each type rather than for each command.
+    fn edit_either_form<C: Collection>(
+        &mut self,
+        place: KeyPlace,
+        key: &[u8],
+        pass: Pass,
+        change: &mut dyn FnMut(&mut C) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
         let now_ms = self.expiry_time_ms();
         let at = match pass {
             Pass::First => self.touch_at(place, key, now_ms),
@@ -79,14 +96,14 @@ impl Store {
         }
     }
 
-    fn edit_compact<C: Collection, T>(
+    fn edit_compact<C: Collection>(
         &mut self,
         place: KeyPlace,
         key: &[u8],
         at: Option<RecordPosition>,
         pass: Pass,
-        change: impl FnOnce(&mut C) -> Result<T, CommandError>,
-    ) -> Result<T, CommandError> {
+        change: &mut dyn FnMut(&mut C) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
         let thresholds = *self.thresholds();
         let (mut collection, expires_at_ms, (old_len, old_bytes)) = match at {
             None => (C::new(thresholds, core::mem::take(&mut self.memory)), None, (0, 0)),
@@ -132,13 +149,13 @@ impl Store {
         done
     }
 
-    fn edit_large<C: Collection, T>(
+    fn edit_large<C: Collection>(
         &mut self,
         place: KeyPlace,
         key: &[u8],
         at: RecordPosition,
-        change: impl FnOnce(&mut C) -> Result<T, CommandError>,
-    ) -> Result<T, CommandError> {
+        change: &mut dyn FnMut(&mut C) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
         let (thresholds, expires_at_ms) = (*self.thresholds(), self.record(place, at).expires_at_ms());
         let (mut done, mut is_changed) = (Err(CommandError::WrongType), false);
         let (mut len_before, mut len) = (0, None);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use ringfort_resp::{Protocol, ReplyWriter};
 
-use super::{Call, Pace, Started, TURNS_AT_ONCE, Task, poll};
+use super::{Boxed, Call, Pace, Started, TURNS_AT_ONCE, Task, poll};
 use crate::{
     Name, Store, Thresholds,
     error::CommandError,
@@ -33,6 +33,15 @@ pub(crate) struct Inputs<'a> {
 enum Keyspace<'a> {
     Here(&'a Store),
     Lent(&'a RefCell<Store>),
+}
+
+/// The closure of a command that has become a task.
+type BoxedBody<T> = Box<dyn for<'a> FnOnce(Inputs<'a>, &'a mut Call<'_>) -> Boxed<'a, T>>;
+
+fn boxed<T: 'static>(
+    body: impl AsyncFn(Inputs<'_>, &mut Call<'_>) -> Result<T, CommandError> + 'static,
+) -> BoxedBody<T> {
+    Box::new(|inputs, call| Box::pin(async move { body(inputs, call).await }))
 }
 
 impl<'a> Inputs<'a> {
@@ -80,7 +89,7 @@ impl<'a> Reader<'a> {
         }
         let (done, _) = self.try_at_once(values, args, reply, &body);
         done.unwrap_or_else(|| {
-            let task = self.defer(keys, values, args, reply.protocol(), body, |_, ()| {});
+            let task = self.defer(keys, values, args, reply.protocol(), boxed(body), Box::new(|_, ()| {}));
             self.task = Some(Task { needs_keyspace: false, ..task });
             Ok(())
         })
@@ -128,14 +137,14 @@ impl<'a> Reader<'a> {
 
     /// Creates a task that runs `body` on owned copies of the values, and passes its result to `finish`.
     #[cold]
-    fn defer<T>(
+    fn defer<T: 'static>(
         &self,
         keys: &[&[u8]],
         values: &[Value<'_>],
         args: &[&[u8]],
         protocol: Protocol,
-        body: impl AsyncFn(Inputs<'_>, &mut Call<'_>) -> Result<T, CommandError> + 'static,
-        finish: impl FnOnce(&mut Store, T) + 'static,
+        body: BoxedBody<T>,
+        finish: Box<dyn FnOnce(&mut Store, T)>,
     ) -> Task {
         let (database, now_ms) = (self.database, self.now_ms());
         let (kept, places) = self.keep(keys, values);
@@ -174,7 +183,7 @@ impl Store {
     ///
     /// # Errors
     /// A key belongs to another partition, or `body` failed.
-    pub(crate) fn compute<T>(
+    pub(crate) fn compute<T: 'static>(
         &mut self,
         keys: &[&[u8]],
         args: &[&[u8]],
@@ -191,7 +200,14 @@ impl Store {
         let values = reader.values(keys)?;
         let (made, spent) = reader.try_at_once(&values, args, reply, &body);
         let Some(made) = made else {
-            return Ok(Some(reader.defer(keys, &values, args, reply.protocol(), body, finish)));
+            return Ok(Some(reader.defer(
+                keys,
+                &values,
+                args,
+                reply.protocol(),
+                boxed(body),
+                Box::new(finish),
+            )));
         };
         self.free_garbage(spent);
         finish(self, made?);
@@ -199,7 +215,7 @@ impl Store {
     }
 
     /// Like [`Store::compute`], for a collection that replaces the value of `target` and has no expiry.
-    pub(crate) fn compute_into<C: Collection>(
+    pub(crate) fn compute_into<C: Collection + 'static>(
         &mut self,
         target: &[u8],
         keys: &[&[u8]],

@@ -62,6 +62,16 @@ impl Store {
         key: &[u8],
         change: impl FnOnce(&mut Stream) -> Option<Event>,
     ) -> Result<(), CommandError> {
+        let mut change = Some(change);
+        self.edit_with_journal(key, &mut |stream| change.take()?(stream))
+    }
+
+    /// Takes `change` by reference, so that this code is compiled once rather than for each command.
+    fn edit_with_journal(
+        &mut self,
+        key: &[u8],
+        change: &mut dyn FnMut(&mut Stream) -> Option<Event>,
+    ) -> Result<(), CommandError> {
         let place = self.place(key)?;
         let mut journal = self.take_journal(key);
         let change = |stream: &mut Stream| {

@@ -47,7 +47,7 @@ impl Reader<'_> {
 
 impl Store {
     /// Like [`Store::compute`], but `body` reads the values through [`Inputs::string`].
-    pub(crate) fn compute_of_strings<T>(
+    pub(crate) fn compute_of_strings<T: 'static>(
         &mut self,
         keys: &[&[u8]],
         args: &[&[u8]],
