@@ -1,7 +1,7 @@
 //! The allocator of the `ringfort` binary on Linux: mimalloc, and a mapping of its own for each huge block.
 //!
 //! mimalloc copies a block in order to grow it, where `mremap` only moves its pages. For the tables of a large script, that
-//! copy would stop a worker for longer than an election timeout (`scripts/checks/hostile`).
+//! copy would stop a worker for longer than an election timeout.
 //!
 //! mimalloc also keeps a free block resident until all others of its page are free, and its pages of large blocks have 4 MiB.
 //! Buffers of all sizes thus keep some tens of megabytes for each thread. So while memory is tight, a large block gives its

@@ -82,14 +82,6 @@ PART = """out(pcall(function(...)
 local n1, n2, s1, s2, b1, b2, t1, t2, later = 1, 2.5, 'ab', 'x y', true, false, {}, {1, 2, 3}, {}
 @B @B for _, f in ipairs(later) do out(f()) end return n1, n2, s1, s2, t1, t2 end, 1, 'two'))
 """
-# Only our own builds agree on these.
-INEXACT = """do local n1, n2, s1, s2, b1, b2, t1, t2 = math.random(), 1e300, '', '1', true, false, {}, {}
-local x, y = @n, @n
-for _, f in pairs(math) do
-  local ok, z = pcall(f, x, y)
-  if ok and z then out(('%.17g %d %x'):format(z, z, z), bit.tobit(z), cjson.encode(struct.pack('dfl', z, z, z))) end
-end end
-"""
 
 
 def may_fold_to_zero(text: str) -> bool:
@@ -112,6 +104,6 @@ def expand(form: str, depth: int, rng: random.Random) -> str:
     return re.sub(r"[@$!][a-zB]", fill, form)
 
 
-def program(seed: int, with_inexact: bool = False) -> bytes:
+def program(seed: int) -> bytes:
     rng = random.Random(seed)
-    return (HEAD + expand((PART + INEXACT * with_inexact) * 15, 4, rng)).encode()
+    return (HEAD + expand(PART * 15, 4, rng)).encode()

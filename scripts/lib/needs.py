@@ -81,7 +81,6 @@ NEEDS: dict[str, Debian | Conda | Samples | Condition] = {
     "prometheus": Debian("prometheus", "hash prometheus promtool"),
     "redis": Debian("redis-server redis-tools", "hash redis-server redis-cli redis-benchmark"),
     "ruby": Debian("ruby ruby-redis-actionpack ruby-sidekiq", """ruby -e 'gem "redis-actionpack"; gem "sidekiq"'"""),
-    "twemproxy": Debian("nutcracker", "hash nutcracker"),
     "actionlint": Conda("actionlint=1.7", "actionlint", "ACTIONLINT_BIN"),
     "cargo-deny": Conda("cargo-deny=0.19", "cargo-deny", "CARGO_DENY_BIN"),
     "kubernetes": Conda("kubernetes-helm=4.2 kubernetes-server=1.34 kubernetes-client=1.34 etcd", "helm", "KUBERNETES_BIN"),

@@ -46,14 +46,11 @@ class Cluster:
         binary: Path | None = None, folder: Path | None = None, host: str = HOST, first_port: int = 0,
     ) -> None:
         self.keys = {"durability": "buffered", "leaders": os.environ.get("LEADERS", ""), **keys}
-        self.settings: dict[str, str] = {}
         self.nodes = nodes
         self.node_ports = ["client", "peer", "proxy", "metrics"]
         self.host = host
         self.first_port = first_port or find_free_ports(1 + len(nodes) + spare_nodes)
         self.binary = binary or bin_folder() / "ringfort"
-        # The binaries of the processes that run another version.
-        self.versions: dict[str, Path] = {}
         self.is_large = is_large
         self.is_temporary = folder is None
         self.folder = folder or Path(tempfile.mkdtemp(prefix=f"ringfort-{keys['name']}-"))
@@ -83,14 +80,13 @@ class Cluster:
 
     def write_config(self, **changed_keys: object) -> None:
         self.keys |= changed_keys
-        tables: list[tuple[str, Mapping[str, object]]] = [("[cluster]", self.keys), ("[settings]", self.settings)]
+        tables: list[tuple[str, Mapping[str, object]]] = [("[cluster]", self.keys)]
         tables += [("[proxy]", {"listen": self.address("proxy"), "metrics": self.address("proxy", "metrics")})]
         tables += [("[[node]]", {"id": node} | {kind: self.address(node, kind) for kind in self.node_ports}) for node in self.nodes]
         with self.config.open("w") as file:
             for head, table in tables:
-                if table:
-                    lines = (f"{key} = {json.dumps(value)}" for key, value in table.items() if value is not None)
-                    print(head, *lines, sep="\n", file=file)
+                lines = (f"{key} = {json.dumps(value)}" for key, value in table.items() if value is not None)
+                print(head, *lines, sep="\n", file=file)
 
     def port(self, name: str, kind: str = "client") -> int:
         return self.first_port + (PROXY_PORTS[kind] if name == "proxy" else PORTS_PER_PROCESS * int(name[1:]) + NODE_PORTS[kind])
@@ -108,8 +104,7 @@ class Cluster:
     def start(self, name: str, prefix: Sequence[str] = (), workers: int = 1, flags: Sequence[str] = ()) -> None:
         """Starts a node or the proxy, through the command `prefix`, and waits until it listens."""
         role = ["proxy"] if name == "proxy" else ["node", "--id", name, "--data-dir", str(self.folder / name)]
-        binary = self.versions.get(name, self.binary)
-        command = [*prefix, str(binary), *role, "--config", str(self.config), "--workers", str(workers), *flags]
+        command = [*prefix, str(self.binary), *role, "--config", str(self.config), "--workers", str(workers), *flags]
         with open(self.folder / f"{name}.log", "ab") as log:
             self.processes[name] = subprocess.Popen(command, stdout=log, stderr=log)
         self.wait_until(f"{name} listens", lambda: bool(self.connect(name).call("PING")))

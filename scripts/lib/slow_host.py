@@ -3,18 +3,14 @@
 import contextlib
 import ctypes
 import mmap
-import os
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
 from lib.processes import Cluster
 from lib.slow_link import run
-
-BUSY_LOOPS = 2
 
 
 class Disk(ctypes.Structure):
@@ -59,20 +55,3 @@ class SlowHost:
             run(f"nft add rule ip loss arrival {match} numgen random mod 100 lt {percent} drop")
         yield
         run("nft delete table ip loss")
-
-
-def share_cpus_with_busy_loops() -> None:
-    """Limits this process and its later children. With more CPUs than loops, a cluster would not have to compete with them."""
-    os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[:BUSY_LOOPS])
-
-
-@contextlib.contextmanager
-def busy_loops(seconds_max: int) -> Iterator[None]:
-    program = f"import signal\nsignal.alarm({seconds_max})\nwhile True: pass"
-    loops = [subprocess.Popen([sys.executable, "-c", program]) for _ in range(BUSY_LOOPS)]
-    try:
-        yield
-    finally:
-        for loop in loops:
-            loop.kill()
-            loop.wait()

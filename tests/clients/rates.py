@@ -8,8 +8,6 @@ import json
 import statistics
 import subprocess
 
-from lib.figures import record
-
 ROUNDS, SECONDS, WAITING = 7, 1.5, 100_000
 # The length of the short queues, which is enough to keep a worker busy.
 FEW = 200
@@ -37,5 +35,3 @@ def compare(name: str, command: list[str], rounds: int, waiting: int) -> None:
         median = statistics.median(values)
         spread = f"({min(values):.{digits}f} to {max(values):.{digits}f})"
         print(f"{name:9} {what:32} {median:8.{digits}f} {spread}", flush=True)
-        if what.startswith("jobs/s"):
-            record(f"{name}, {what}", median, is_rate=True)

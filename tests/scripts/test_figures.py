@@ -1,4 +1,4 @@
-"""The scripts that must tell a real slowdown from noise, with stand-ins that print prepared measurements."""
+"""scripts/checks/work must tell a real slowdown from noise. A stand-in prints prepared measurements."""
 
 import os
 import subprocess
@@ -22,25 +22,7 @@ class Figures(unittest.TestCase):
     def exit_code(self, command: list[str | Path], **variables: str) -> int:
         done = subprocess.run(command, env=os.environ | variables, capture_output=True, text=True, check=False)
         self.assertNotIn("Traceback", done.stderr)
-        self.output = done.stdout
         return done.returncode
-
-    def report(self, old: list[int], new: list[int], is_rate: str = "false") -> tuple[int, bool]:
-        folders = [self.stand_in("ringfort", [f'["figure", {value}, {is_rate}]' for value in runs]) for runs in (old, new)]
-        command = [SCRIPTS / "figures/report", "--old", folders[0], "sh", "-c", '"$RINGFORT_BIN/ringfort" >"$RINGFORT_FIGURES"']
-        return self.exit_code(command, RINGFORT_BIN=str(folders[1])), "REGRESSION" in self.output
-
-    def test_a_regression_fails_the_report(self) -> None:
-        self.assertEqual(self.report([100] * 6, [111] * 6), (1, True))
-        self.assertEqual(self.report([111] * 6, [100] * 6, is_rate="true"), (1, True))
-
-    def test_noise_and_gains_pass(self) -> None:
-        self.assertEqual(self.report([100] * 3, [109] * 3), (0, False))
-        self.assertEqual(self.report([100] * 4, [150, 150, 150, 99]), (0, False))
-        self.assertEqual(self.report([100] * 3, [200] * 3, is_rate="true"), (0, False))
-
-    def test_a_failed_run_fails_the_report(self) -> None:
-        self.assertEqual(self.report([100] * 3, [100]), (1, False))
 
     def test_work_fails_for_a_case_that_always_misses_and_for_an_early_end(self) -> None:
         head = "MISS    5.9 s  while true do  end\n"

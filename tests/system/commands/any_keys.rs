@@ -204,8 +204,7 @@ fn atomic_multikey_makes_transactions(cluster: &Cluster) {
     assert_eq!(commits(&mut client), before + 4, "only the writes need one");
 }
 
-/// On a busy machine any command of this size can cause an election. So the cluster has one node, and `scripts/checks/transactions`
-/// counts the elections.
+/// On a busy machine any command of this size can cause an election. So the cluster has one node.
 pub(crate) fn a_large_value_is_renamed_and_a_larger_one_is_refused() {
     let cluster = Cluster::start(Options { has_slow_requests: true, ..Options::one_node() });
     let ([a, b, c], mut client) = (keys(&cluster, "large"), cluster.client());

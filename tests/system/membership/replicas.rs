@@ -1,4 +1,4 @@
-//! Five replicas, and changes of `replicas` and `durability` with `ringfort apply`. `scripts/checks/replicas` does the same under
+//! Five replicas, and changes of `replicas` and `durability` with `ringfort apply`. `scripts/checks/growth` changes both under
 //! load.
 
 use super::moves::{apply, command, healthy_cluster_of};

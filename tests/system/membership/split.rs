@@ -1,4 +1,4 @@
-//! Partitions that split by `ringfort apply`. `scripts/checks/split` and `scripts/checks/growth` do that under more load.
+//! Partitions that split by `ringfort apply`. `scripts/checks/growth` does that under more load.
 
 use crate::support::checker::Checker;
 use crate::support::cluster::{Cluster, HAND_OVER, Options, START, assert_clean};

@@ -1,4 +1,4 @@
-//! `--state`, a lost source, the fence and flushes. `scripts/checks/second-site` has them under faults.
+//! `--state`, a lost source, the fence and flushes.
 
 use ringfort_wire::feed::Request;
 

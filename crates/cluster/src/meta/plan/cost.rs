@@ -8,7 +8,7 @@ use ringfort_wire::map::Moving;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Fixed time per move on top of the transfer, as measured by `scripts/moves`. It covers the round trips and ticks of
+/// Fixed time per move on top of the transfer, as measured on loopback. It covers the round trips and ticks of
 /// five steps: adding the learner, promoting it, leaving the joint configuration, reporting, and distributing the new
 /// map.
 const STEPS_MS: u64 = 125;

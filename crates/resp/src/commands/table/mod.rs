@@ -1,7 +1,7 @@
 //! The rows of the command table, with one file for each of Redis's command groups.
 //!
 //! Redis's own commands have the values of Redis 7.0.15, and a test compares each row with a running server.
-//! `scripts/command-row` prints a command's row from such a server's description. Commands that 7.0.15 lacks follow the
+//! Commands that 7.0.15 lacks follow the
 //! documentation of the version that introduced them. Options, tips and key flags that a later version added or corrected
 //! have that version's values. A command's flags stay those of 7.0.15, because Ringfort has released them.
 
