@@ -71,7 +71,7 @@ class Condition(NamedTuple):
 
 NEEDS: dict[str, Debian | Conda | Samples | Condition] = {
     "chromium": Debian("chromium", "hash chromium"),
-    "dpkg": Debian("dpkg-dev lintian", "hash dpkg-shlibdeps lintian"),
+    "dpkg": Debian("dpkg-dev lintian systemd", "hash dpkg-shlibdeps lintian systemd-analyze"),
     "ext4": Debian("e2fsprogs", "hash mkfs.ext4"),
     "ip": Debian("iproute2", "hash ip"),
     "lua": Debian("lua5.1 golang-github-yuin-gopher-lua-dev", "hash lua5.1 && dpkg -s golang-github-yuin-gopher-lua-dev"),

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced before each command of scripts/checks/steps.toml.
+# Sourced before each command of scripts/checks/steps.toml, and by scripts that run tests.
 # shellcheck source=scripts/lib/build.sh
 . "$(dirname "${BASH_SOURCE[0]}")/build.sh"
 
