@@ -9,6 +9,7 @@ RUN if command -v apt-get; then \
     fi
 
 COPY target/dist/ringfort/bin/ /usr/local/bin/
+COPY target/dist/ringfort/share/doc/ringfort/LICENSE target/dist/ringfort/share/doc/ringfort/THIRD-PARTY-NOTICES /usr/local/share/doc/ringfort/
 # If ringfort does not start here, the base has an older glibc than the binary needs: pass --build-arg BASE=IMAGE.
 RUN ringfort --version && install -d -o 10001 -g 10001 /var/lib/ringfort
 
