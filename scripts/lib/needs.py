@@ -71,7 +71,7 @@ class Condition(NamedTuple):
 
 NEEDS: dict[str, Debian | Conda | Samples | Condition] = {
     "chromium": Debian("chromium", "hash chromium"),
-    "dpkg": Debian("dpkg-dev lintian", "hash dpkg-shlibdeps lintian"),
+    "dpkg": Debian("dpkg-dev lintian systemd", "hash dpkg-shlibdeps lintian systemd-analyze"),
     "ext4": Debian("e2fsprogs", "hash mkfs.ext4"),
     "ip": Debian("iproute2", "hash ip"),
     "lua": Debian("lua5.1 golang-github-yuin-gopher-lua-dev", "hash lua5.1 && dpkg -s golang-github-yuin-gopher-lua-dev"),
@@ -81,7 +81,6 @@ NEEDS: dict[str, Debian | Conda | Samples | Condition] = {
     "prometheus": Debian("prometheus", "hash prometheus promtool"),
     "redis": Debian("redis-server redis-tools", "hash redis-server redis-cli redis-benchmark"),
     "ruby": Debian("ruby ruby-redis-actionpack ruby-sidekiq", """ruby -e 'gem "redis-actionpack"; gem "sidekiq"'"""),
-    "twemproxy": Debian("nutcracker", "hash nutcracker"),
     "actionlint": Conda("actionlint=1.7", "actionlint", "ACTIONLINT_BIN"),
     "cargo-deny": Conda("cargo-deny=0.19", "cargo-deny", "CARGO_DENY_BIN"),
     "kubernetes": Conda("kubernetes-helm=4.2 kubernetes-server=1.34 kubernetes-client=1.34 etcd", "helm", "KUBERNETES_BIN"),
