@@ -1,4 +1,4 @@
-//! Single cases, among them one for each mutation. `tests/sim/cut_over/` draws random ones.
+//! Single cases. `tests/sim/cut_over/` draws random ones.
 
 use super::*;
 
