@@ -1,6 +1,11 @@
 """What the scripts share that write the folders in tests/data and tests/replay."""
 
+import contextlib
 import shutil
+import subprocess
+import tarfile
+import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
 from lib.processes import Cluster
@@ -42,6 +47,36 @@ def keep(cluster: Cluster, target: Path, *nodes: str) -> None:
         # The machine that opens the folder has booted since, even if it is this one. What follows the id stays.
         with boot.open("r+b") as file:
             file.write(b"00000000-0000-0000-0000-000000000000")
+
+
+@contextlib.contextmanager
+def new_archive(name: str) -> Iterator[Path]:
+    """Yields an empty folder, whose files then become tests/data/NAME.tar.gz. The name is VERSION/STATE."""
+
+    def anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo:
+        member.uid = member.gid = member.mtime = 0
+        member.uname = member.gname = ""
+        return member
+
+    with tempfile.TemporaryDirectory() as folder:
+        yield Path(folder)
+        path = TESTS / "data" / f"{name}.tar.gz"
+        path.parent.mkdir(exist_ok=True)
+        with tarfile.open(path, "w:gz") as archive:
+            for entry in sorted(Path(folder).iterdir()):
+                archive.add(entry, entry.name, filter=anonymous)
+    print(f"{path}: {path.stat().st_size >> 10} KiB")
+
+
+@contextlib.contextmanager
+def unpacked(name: str) -> Iterator[Path]:
+    """Yields the files of a stored cluster. The name is data/VERSION/STATE, which is an archive, or replay/VERSION."""
+    if (TESTS / name).is_dir():
+        yield TESTS / name
+        return
+    with tempfile.TemporaryDirectory() as folder:
+        subprocess.run(["tar", "-xzf", TESTS / f"{name}.tar.gz"], cwd=folder, check=True)
+        yield Path(folder)
 
 
 def trim_segments(folder: Path) -> None:

@@ -1,5 +1,5 @@
-//! Data folders of earlier versions still open, are complete, and accept writes. They are in `tests/data/VERSION/STOP`,
-//! written by `scripts/data-fixture`.
+//! Data folders of earlier versions still open, are complete, and accept writes. They are in the archives
+//! `tests/data/VERSION/STATE.tar.gz`, written by `scripts/data-fixture`.
 
 use crate::membership::split::split;
 use crate::support::client::{Client, json_at};
@@ -8,12 +8,14 @@ use crate::support::note::remove_note;
 use crate::support::tool::{ringfort, stdout_of};
 use crate::support::wait::{equals, eventually};
 use ringfort_resp::level;
+use ringfort_testing::TempFolder;
 use ringfort_wire::ClusterMap;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// A folder of the first release.
 const OLDEST: &str = "34473f5/planned";
@@ -50,19 +52,40 @@ pub(crate) fn entries(folder: &Path) -> Vec<PathBuf> {
     paths
 }
 
-fn data_folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data")
+fn tests_folder() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests")
 }
 
-/// A folder for each commit that has stored something.
-pub(super) fn stored_versions() -> Vec<PathBuf> {
-    entries(&data_folder())
+/// `VERSION/STATE` of each archive. A version is named by its commit.
+fn archives() -> impl Iterator<Item = String> {
+    let data = tests_folder().join("data");
+    entries(&data).into_iter().flat_map(|version| entries(&version)).map(move |archive| {
+        let name = archive.strip_prefix(&data).ok().and_then(Path::to_str);
+        name.and_then(|name| name.strip_suffix(".tar.gz")).expect("an archive").to_owned()
+    })
 }
 
-/// The folders that `scripts/data-fixture` has written.
-pub(crate) fn stored_clusters() -> Vec<PathBuf> {
-    let folders = stored_versions().into_iter().flat_map(|version| entries(&version));
-    folders.filter(|folder| folder.ends_with("planned") || folder.ends_with("killed")).collect()
+/// Unpacks the archive `VERSION/STATE` into a folder whose path ends with that name.
+pub(crate) fn unpack(name: &str) -> TempFolder {
+    let mut folder = TempFolder::new();
+    folder.0.push(name);
+    fs::create_dir_all(&folder).expect("a folder is made");
+    let archive = tests_folder().join(format!("data/{name}.tar.gz"));
+    let status = Command::new("tar").arg("-xzf").arg(archive).current_dir(&folder).status();
+    assert!(status.expect("tar starts").success(), "{name} cannot be unpacked");
+    folder
+}
+
+/// `VERSION/STATE` for each version that has stored `state`, of which there is at least one.
+pub(crate) fn stored(state: &str) -> Vec<String> {
+    let names: Vec<_> = archives().filter(|name| Path::new(name).ends_with(state)).collect();
+    assert!(!names.is_empty(), "no version has stored `{state}`");
+    names
+}
+
+/// Unpacks, one by one, the clusters that `scripts/data-fixture` has written.
+pub(crate) fn stored_clusters() -> impl Iterator<Item = TempFolder> {
+    ["planned", "killed"].into_iter().flat_map(stored).map(|name| unpack(&name))
 }
 
 pub(crate) fn copy(from: &Path, to: &Path) {
@@ -221,21 +244,20 @@ fn data_of_released_versions_still_works() {
 
 fn folders_of_earlier_versions_open_whole_and_go_on() {
     if ringfort_testing::is_long_run() {
-        stored_clusters().iter().for_each(|folder| open(folder));
+        stored_clusters().for_each(|folder| open(&folder));
     } else {
         // The versions between these two are only replayed.
         let newest = releases().find_map(|release| release.replay).expect("a release");
-        open(&data_folder().join(OLDEST));
-        open(&data_folder().join(newest).join("killed"));
+        open(&unpack(OLDEST));
+        open(&unpack(&format!("{newest}/killed")));
     }
 }
 
 #[test]
 fn every_earlier_level_has_its_folders() {
     for stop in ["planned", "killed"] {
-        let folders = stored_clusters().into_iter().filter(|folder| folder.ends_with(stop));
-        let levels: BTreeSet<_> =
-            folders.map(|folder| stored_map(&folder.join("n1")).feature_level).collect();
+        let levels: Vec<_> =
+            stored(stop).iter().map(|name| stored_map(&unpack(name).join("n1")).feature_level).collect();
         for level in level::FIRST..level::NEWEST {
             assert!(levels.contains(&level), "no folder `{stop}` has feature level {level}");
         }
@@ -245,7 +267,7 @@ fn every_earlier_level_has_its_folders() {
 #[test]
 fn backups_of_released_versions_are_restored() {
     for release in releases().filter(|release| !RELEASES_WITHOUT_BACKUPS.contains(&release.version)) {
-        let folder = data_folder().join(release.commit).join("backup");
+        let folder = unpack(&format!("{}/backup", release.commit));
         let cluster = Cluster::start(Options { implied_tags: &["jobs:"], ..Options::one_node() });
         stdout_of(cluster.tool("restore").arg(folder.join("backup.rdb")));
         assert_contents(&mut cluster.client(), &contents_of(&folder));
@@ -282,7 +304,7 @@ fn digests(cluster: &Cluster, n: usize) -> Result<Vec<String>, String> {
 
 /// The lines of all files `tests/replay/*/digests`. Several releases record the same line.
 fn recorded_digests() -> BTreeSet<String> {
-    let releases = entries(&data_folder().with_file_name("replay"));
+    let releases = entries(&tests_folder().join("replay"));
     let read = |release: &PathBuf| fs::read_to_string(release.join("digests")).expect("the recorded digests");
     releases.iter().map(read).collect::<String>().lines().map(str::to_owned).collect()
 }
@@ -290,17 +312,14 @@ fn recorded_digests() -> BTreeSet<String> {
 #[test]
 fn every_stored_node_has_its_digests() {
     let recorded = recorded_digests();
-    let tests = data_folder().with_file_name("");
     let replayed = releases().filter_map(|release| release.replay);
-    let mut nodes: Vec<_> = replayed.map(|name| tests.join("replay").join(name).join("n1")).collect();
-    for folder in stored_versions().iter().flat_map(|version| entries(version)) {
-        // A cluster of one node cannot be replayed without a majority.
-        if folder.join("n3").exists() {
-            nodes.extend(["n1", "n2", "n3"].map(|node| folder.join(node)));
-        }
+    let mut nodes: Vec<_> = replayed.map(|name| format!("replay/{name}/n1")).collect();
+    // A cluster of one node cannot be replayed without a majority.
+    for name in archives().filter(|name| unpack(name).join("n3").exists()) {
+        nodes.extend(["n1", "n2", "n3"].map(|node| format!("data/{name}/{node}")));
     }
     for node in nodes {
-        let start = format!("{} ", node.strip_prefix(&tests).expect("a folder of the tests").display());
+        let start = format!("{node} ");
         assert!(recorded.iter().any(|line| line.starts_with(&start)), "no digests of {start}");
     }
 }
@@ -315,10 +334,12 @@ fn logs_replay_to_the_digests_that_released_versions_computed() {
         if !is_sample && !ringfort_testing::is_long_run() {
             continue;
         }
-        let folder = data_folder().with_file_name(name);
-        let n = ["n1", "n2", "n3"].iter().position(|node| folder.ends_with(node)).expect("a node's folder");
-        let mut cluster = Cluster::of_file(&folder.with_file_name("cluster.toml"));
-        copy_stored(&folder, &cluster.node_folder(n));
+        let (place, node) = name.rsplit_once('/').expect("a cluster and its node");
+        let unpacked = place.strip_prefix("data/").map(unpack);
+        let folder = unpacked.as_deref().map_or_else(|| tests_folder().join(place), Path::to_owned);
+        let n = ["n1", "n2", "n3"].iter().position(|id| *id == node).expect("a node's folder");
+        let mut cluster = Cluster::of_file(&folder.join("cluster.toml"));
+        copy_stored(&folder.join(node), &cluster.node_folder(n));
         if name.contains("/killed/") {
             claim_this_boot(&cluster.node_folder(n));
         }
@@ -341,7 +362,7 @@ fn claim_this_boot(node: &Path) {
 }
 
 fn up_raises_an_existing_cluster_only_to_the_newest_final_level() {
-    let folder = data_folder().join(OLDEST);
+    let folder = unpack(OLDEST);
     let cluster = Cluster::of_file(&folder.join("cluster.toml"));
     let data = cluster.folder.0.join("up");
     copy_stored(&folder, &data);

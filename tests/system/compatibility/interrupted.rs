@@ -1,22 +1,24 @@
 //! Clusters of earlier versions that stopped in the middle of something still open, and finish it.
 //! `scripts/interrupted-fixture` wrote their folders, and describes each state.
 
-use super::data::{assert_contents, contents_of, level_after_start, prepare, stored_map, stored_versions};
+use super::data::{assert_contents, contents_of, level_after_start, prepare, stored, stored_map, unpack};
 use crate::membership::split::split;
 use crate::support::cluster::{Cluster, START};
 use crate::support::wait::{equals, eventually};
 use ringfort_resp::level;
+use ringfort_testing::TempFolder;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The folders with `state`. A short run takes only the newest of those that must raise their feature level.
-fn folders_with(state: &str) -> Vec<PathBuf> {
-    let level_of = |folder: &PathBuf| stored_map(&folder.join("n1")).feature_level;
-    let mut folders: Vec<_> = stored_versions().iter().map(|version| version.join(state)).collect();
-    folders.retain(|folder| folder.exists());
-    let raised = folders.iter().filter(|folder| level_of(folder) < level::OLDEST_SERVED);
-    let newest_raised = raised.max_by_key(|folder| level_of(folder)).expect("a folder of an old level");
-    if ringfort_testing::is_long_run() { folders } else { vec![newest_raised.clone()] }
+fn folders_with(state: &str) -> Vec<TempFolder> {
+    let level_of = |folder: &TempFolder| stored_map(&folder.join("n1")).feature_level;
+    let folders = stored(state).into_iter().map(|name| unpack(&name));
+    if ringfort_testing::is_long_run() {
+        return folders.collect();
+    }
+    let raised = folders.filter(|folder| level_of(folder) < level::OLDEST_SERVED);
+    vec![raised.max_by_key(level_of).expect("a folder of an old level")]
 }
 
 /// The caller holds the lock on the stored addresses.

@@ -1,24 +1,16 @@
 //! What the feed, the import and the single server of a release have stored still opens. `scripts/tools-fixture` wrote it.
 
 use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-use super::data::copy_stored;
+use super::data::{copy_stored, stored, unpack};
 use crate::support::client::{Client, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::feed::Feed;
 use crate::support::process::Process;
 use crate::support::tool::ringfort;
 use crate::support::wait::eventually;
-
-/// The folders of the versions that `scripts/tools-fixture` has run with.
-fn stored_versions() -> Vec<PathBuf> {
-    let mut versions = super::data::stored_versions();
-    versions.retain(|version| version.join("single").exists());
-    assert!(!versions.is_empty());
-    versions
-}
 
 fn start_site(stored: &Path) -> Cluster {
     let mut cluster = Cluster::of_file(&stored.join("cluster.toml"));
@@ -45,12 +37,14 @@ fn wait_for_stages(cluster: &Cluster, stages: &str, writer: &Process) {
 
 /// The caller holds the lock on the stored addresses.
 pub(super) fn a_second_site_continues_without_a_new_copy() {
-    stored_versions().iter().for_each(|version| continue_sites(version));
+    for first in stored("first-site") {
+        continue_sites(&unpack(&first), &unpack(&first.replace("first-site", "second-site")));
+    }
 }
 
-fn continue_sites(version: &Path) {
-    let mut first = start_site(&version.join("first-site"));
-    let second = start_site(&version.join("second-site"));
+fn continue_sites(stored_first: &Path, stored_second: &Path) {
+    let mut first = start_site(stored_first);
+    let second = start_site(stored_second);
     first.wait_until_serving();
     wait_for_stages(&second, "copied applied", first.node(0));
     let feed = Feed::start(&first, "--for ringfort");
@@ -65,13 +59,13 @@ fn continue_sites(version: &Path) {
 
 #[test]
 fn a_single_server_keeps_its_data() {
-    stored_versions().iter().for_each(|version| open_single_server(version));
+    stored("single").iter().for_each(|name| open_single_server(&unpack(name)));
 }
 
-fn open_single_server(version: &Path) {
+fn open_single_server(stored: &Path) {
     let place = Cluster::prepare(Options::default());
     let (folder, address) = (&place.folder.0, place.proxy_address);
-    copy_stored(&version.join("single"), folder);
+    copy_stored(stored, folder);
     let mut command = Command::new(Process::binary());
     command.arg0("redis-server").args(["--appendonly", "yes"]).current_dir(folder);
     command.args(["--bind", &address.ip().to_string(), "--port", &address.port().to_string()]);

@@ -87,8 +87,8 @@ fn a_file_that_cannot_be_opened_is_named_with_its_path() {
 fn up_ignores_a_copy_of_another_clusters_folder() {
     let cluster = Cluster::prepare(Options::one_node());
     let data = cluster.folder.0.join("up");
-    let other = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/d3c7652/planned/n1");
-    crate::compatibility::data::copy(&other, &data.join("n1.backup"));
+    let other = crate::compatibility::data::unpack("d3c7652/planned");
+    crate::compatibility::data::copy(&other.join("n1"), &data.join("n1.backup"));
     let mut up = cluster.start_up(&data);
     up.wait_until_it_says("is ready on");
     up.stop();
