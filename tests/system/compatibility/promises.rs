@@ -11,10 +11,13 @@ mod simulated;
 
 use std::collections::BTreeSet;
 
+use crate::support::client::Client;
+use crate::support::cluster::Cluster;
 use clap::CommandFactory as _;
 use list::List;
 use ringfort_cluster::config::{Config, keys};
 use ringfort_resp::commands;
+use ringfort_resp::reply::Value;
 use ringfort_wire::settings::{self, Kind};
 
 #[test]
@@ -77,9 +80,20 @@ fn keys_of_the_config_file_stay() {
 #[test]
 fn settings_stay() {
     let mut list = List::new("settings");
+    let cluster = Cluster::one_node();
+    let (mut node, mut proxy) = (cluster.node_client(0), cluster.client());
     for setting in settings::ALL {
         let name = setting.name;
-        list.add(format!("{name} = {}", setting.default));
+        // The config file of a cluster gives these two their values.
+        if ["port", settings::MAXMEMORY].contains(&name) {
+            list.add(format!("{name} = {}", setting.default));
+        } else {
+            let (on_node, on_proxy) = (config_get(&mut node, name), config_get(&mut proxy, name));
+            list.add(format!("{name} = {on_node}"));
+            if on_proxy != on_node {
+                list.add(format!("{name} on a proxy = {on_proxy}"));
+            }
+        }
         if setting.fixed.is_some() {
             continue;
         }
@@ -93,6 +107,15 @@ fn settings_stay() {
         }
     }
     list::check([list]);
+}
+
+fn config_get(client: &mut Client, name: &str) -> String {
+    match client.value(&format!("CONFIG GET {name}")) {
+        Value::Array(pair) if pair.len() == 2 => {
+            String::from_utf8_lossy(pair[1].as_bytes().expect("a value")).into_owned()
+        }
+        other => panic!("{name}: {other:?}"),
+    }
 }
 
 #[test]
