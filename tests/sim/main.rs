@@ -4,8 +4,8 @@
 //! simulated, and the seed decides how they fail. Run it with
 //!
 //! ```text
-//! cargo test -p ringfort-sim                                SEEDS=n sets how many seeds, FIRST=n the first
-//! SEED=n cargo test -p ringfort-sim -- --nocapture replay   one seed with its trace (LINES=n: the last n)
+//! cargo test -p ringfort-sim                                       SEEDS=n sets how many seeds, FIRST=n the first
+//! SEED=n cargo test -p ringfort-sim -- --nocapture --exact seeds   one seed with its trace (LINES=n: the last n)
 //! ```
 //!
 //! Each seed determines the cluster, clients, faults and limits ([`options`]). In *safety mode*, all faults are healed
@@ -130,7 +130,7 @@ fn explain(seed: u64, why: &str) {
 
 fn replay_command(seed: u64) -> String {
     let limit = fault_seconds().map_or_else(String::new, |seconds| format!("FAULT_SECONDS={seconds} "));
-    format!("replay: {limit}SEED={seed} cargo test -p ringfort-sim -- --nocapture --exact replay")
+    format!("replay: {limit}SEED={seed} cargo test -p ringfort-sim -- --nocapture --exact seeds")
 }
 
 fn run_all(seeds: &[u64]) -> Report {
@@ -199,8 +199,15 @@ fn run_until_seen(mut seeds: impl Iterator<Item = u64>, len: u64, events: &[Even
     }
 }
 
+/// With the variable SEED, only that seed runs, and is traced or [recorded](recorded::record).
 #[test]
 fn seeds() {
+    if let Some(seed) = variable("SEED") {
+        return match std::env::var_os("RECORD") {
+            Some(file) => recorded::record(seed, file.as_ref()),
+            None => replay(seed),
+        };
+    }
     let events: [Event; 18] = [
         ("a read that a follower answered", |report| report.follower_reads),
         ("a follower's read for its node's proxy", |report| report.local_follower_reads),
@@ -639,9 +646,8 @@ fn functions_are_replaced_under_faults() {
     assert!(world.functions.changes > 3 && world.functions.calls > 0, "{:?}", world.functions);
 }
 
-#[test]
-fn replay() {
-    let Some(seed) = variable("SEED") else { return };
+/// Runs one seed, and prints its trace.
+fn replay(seed: u64) {
     let (result, lines) = run(seed, true);
     let last = variable("LINES").map_or(lines.len(), |n| n as usize);
     println!("{}", options_of(seed));
@@ -677,9 +683,13 @@ fn the_same_seed_gives_the_same_trace() {
 /// Memory addresses, hash seeds and threads differ between processes, and must not influence a run.
 #[test]
 fn another_process_gives_the_same_trace() {
+    // The other process runs this test too.
+    if let Some(seed) = variable("TRACE") {
+        return print!("{}", text(seed));
+    }
     for seed in [3, 6] {
         let out = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "--nocapture", "trace"])
+            .args(["--exact", "--nocapture", "another_process_gives_the_same_trace"])
             .env("TRACE", seed.to_string())
             .output()
             .unwrap();
@@ -698,12 +708,4 @@ fn assert_same(seed: u64, first: &str, second: &str) {
         panic!("SEED={seed}: line {line} differs:\n{a}\n{b}");
     }
     assert!(first == second, "SEED={seed}: one trace is longer");
-}
-
-/// The child process of [`another_process_gives_the_same_trace`].
-#[test]
-fn trace() {
-    if let Some(seed) = variable("TRACE") {
-        print!("{}", text(seed));
-    }
 }

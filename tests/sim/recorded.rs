@@ -3,7 +3,7 @@
 //! The simulator no longer forms clusters at all those levels, but stored logs still hold their entries. Each entry must
 //! have the digest and the replies for ever that it had when it was recorded. So never record a file again.
 //!
-//! `RECORD=FILE SEED=n cargo test -p ringfort-sim -- --exact recorded::record` adds a run. A file is compressed with gzip:
+//! `RECORD=FILE SEED=n cargo test -p ringfort-sim -- --exact seeds` adds a run. A file is compressed with gzip:
 //!
 //! | part | content |
 //! | --- | --- |
@@ -177,10 +177,8 @@ fn logs_of_every_level_replay_to_their_digests() {
     }
 }
 
-#[test]
-fn record() {
-    let Some(file) = std::env::var_os("RECORD") else { return };
-    let seed = crate::variable("SEED").expect("SEED names the run");
+/// Runs one seed, and writes its logs to `file`, which must not exist yet.
+pub(crate) fn record(seed: u64, file: &Path) {
     let recorder = World::new(crate::options_of(seed), false).run_recorded().unwrap();
     let mut encoder = GzEncoder::new(File::create_new(file).unwrap(), Compression::best());
     encoder.write_all(&recorder.encode()).unwrap();
