@@ -290,5 +290,11 @@ mod tests {
     }
 
     #[test]
-    fn this_process_has_memory() {}
+    fn this_process_has_memory() {
+        let mut out = Exposition::default();
+        write_process("node", 0, 0, &mut out);
+        let text = out.finish();
+        let bytes = text.lines().find_map(|line| line.strip_prefix("ringfort_resident_memory_bytes "));
+        assert!(bytes.unwrap().parse::<u64>().unwrap() > 1 << 20, "{text}");
+    }
 }

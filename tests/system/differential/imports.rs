@@ -59,7 +59,7 @@ fn start_source(kind: Kind) -> Option<Vec<Redis>> {
         (0..if kind == Kind::Cluster { 3 } else { 1 }).map(start).collect::<Option<_>>()?;
     if kind == Kind::Cluster {
         let mut clients: Vec<Client> = servers.iter().map(|server| Client::connect(server.address)).collect();
-        let bus = clients[0].call("CONFIG GET cluster-port").lines().last()?.to_owned();
+        let bus = clients[0].call("CONFIG GET cluster-port").lines().last().expect("a port").to_owned();
         for (client, slots) in clients.iter_mut().zip(["0 5000", "5001 11000", "11001 16383"]) {
             assert_eq!(client.call(&format!("CLUSTER ADDSLOTSRANGE {slots}")), "+OK\r\n");
             client.call(&format!("CLUSTER MEET 127.0.0.1 {} {bus}", servers[0].address.port()));

@@ -124,6 +124,7 @@ fn replies_are_those_of_redis_in_both_protocols() {
 
 #[test]
 fn every_replica_stops_at_the_same_point_whatever_the_budget() {
+    let mut compared = 0;
     for ((source, _), level) in scripts().iter().flat_map(|script| LEVELS.map(|level| (script, level))) {
         let run =
             |units, bytes| target::agreed::<Map>(source.as_bytes(), &INPUT, Limits { units, bytes }, level);
@@ -132,7 +133,9 @@ fn every_replica_stops_at_the_same_point_whatever_the_budget() {
             run(budget, 1 << 20);
         }
         run(units, bytes.min(1 << 20) * 3 / 4);
+        compared += 1;
     }
+    assert!(compared >= 100, "only {compared} scripts have run");
 }
 
 /// Replicas that run different releases, or on different processors, must charge the same units and bytes.

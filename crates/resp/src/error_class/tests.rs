@@ -28,7 +28,7 @@ fn errors_in(path: &Path) -> Vec<String> {
     if let Ok(entries) = path.read_dir() {
         return entries.flat_map(|entry| errors_in(&entry.unwrap().path())).collect();
     }
-    let source = std::fs::read_to_string(path).unwrap_or_default();
+    let source = String::from_utf8_lossy(&std::fs::read(path).unwrap()).into_owned();
     let product = source.split("mod tests {").next().unwrap();
     let is_code = |word: &str| word.len() >= 3 && word.bytes().all(|byte| byte.is_ascii_uppercase());
     let texts = product.split('"').map(|text| text.trim_start_matches('-'));

@@ -99,7 +99,9 @@ fn a_server_without_save_points_may_share_the_dir_of_another() {
 #[test]
 fn a_small_disk_stops_the_start_and_ramfs_does_not() {
     use std::process::Command;
-    if !Command::new("unshare").args(["-rm", "true"]).status().is_ok_and(|status| status.success()) {
+    let may_mount =
+        Command::new("unshare").args(["-rm", "true"]).status().is_ok_and(|status| status.success());
+    if !ringfort_testing::require("the right to mount a tmpfs", may_mount) {
         return;
     }
     for (file_system, words) in [("tmpfs -o size=100m", "writes are refused"), ("ramfs", "Ready to accept")] {

@@ -194,7 +194,7 @@ pub(super) mod tests {
             Task::Batch(batch) => keys(batch),
             Task::Alone(entry) => format!("alone {}", keys(&[entry])),
         };
-        for (sent, expected) in table.lines().filter_map(|line| line.split_once("->")) {
+        for (sent, expected) in table.trim().lines().map(|line| line.split_once("->").unwrap()) {
             let tasks: Vec<String> = plan(&entries(sent)).iter().map(shown).collect();
             assert_eq!(tasks.join(", "), expected.trim(), "{sent}");
         }

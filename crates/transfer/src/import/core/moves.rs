@@ -167,7 +167,7 @@ mod tests {
             FLUSHDB; RPOPLPUSH a x ->
             SELECT 1; COPY a a DB 0 REPLACE; SELECT 0; RPOPLPUSH a x ->
             SELECT 1; RPOPLPUSH a x ->";
-        for (sent, expected) in table.lines().filter_map(|line| line.split_once("->")) {
+        for (sent, expected) in table.trim().lines().map(|line| line.split_once("->").unwrap()) {
             let entries = entries(sent);
             let mut ends = ListEnds::default();
             ends.insert((0, b"a"), 3, &[b"1", b"2"], &[b"2", b"3"]);

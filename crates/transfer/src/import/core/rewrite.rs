@@ -464,7 +464,7 @@ pub(super) mod tests {
             EVAL code 1 k -> Unsupported("EVAL 'code'")
             BLPOP k 0 -> Unsupported("BLPOP 'k'")
             CONFIG SET requirepass x -> Unsupported("CONFIG 'SET'")"#;
-        for (sent, expected) in table.lines().filter_map(|line| line.split_once("->")) {
+        for (sent, expected) in table.trim().lines().map(|line| line.split_once("->").unwrap()) {
             let rewritten: Vec<String> = actions(sent).unwrap().iter().map(shown).collect();
             assert_eq!(rewritten.join("; "), expected.trim(), "{sent}");
         }

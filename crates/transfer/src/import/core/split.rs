@@ -97,7 +97,7 @@ mod tests {
             RPOP k 5 -> ltrim k 0 -6
             ZPOPMIN k 5 -> zremrangebyrank k 0 4
             ZPOPMAX k 5 -> zremrangebyrank k -5 -1";
-        for (sent, expected) in table.lines().filter_map(|line| line.split_once("->")) {
+        for (sent, expected) in table.trim().lines().map(|line| line.split_once("->").unwrap()) {
             let [Action::Write(write)] = &actions(sent).unwrap()[..] else { panic!("{sent}") };
             let pieces = write.split().unwrap_or_default();
             let shown: Vec<_> =

@@ -6,7 +6,7 @@ use crate::import::core::{Action, Rewriter};
 #[track_caller]
 fn run(table: &str) -> Owners {
     let mut owners = Owners::new(7, None);
-    for (sent, expected) in table.lines().filter_map(|line| line.split_once("->")) {
+    for (sent, expected) in table.trim().lines().map(|line| line.split_once("->").unwrap()) {
         let (server, command) = sent.trim().split_once(' ').unwrap();
         let (server, mut changes, mut shown) = (server.parse().unwrap(), Changes::default(), Vec::new());
         for mut write in writes(command) {
