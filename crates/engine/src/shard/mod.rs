@@ -126,8 +126,6 @@ pub enum Origin {
         slot: Slot,
         /// Whether the client uses TLS, and must be redirected to a TLS address.
         is_tls: bool,
-        /// Unused: the reads of a scan are addressed to an [`Origin::Gather`].
-        is_scan: bool,
     },
     /// One part of a split command, whose replies this node joins.
     Gather {

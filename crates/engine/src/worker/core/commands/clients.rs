@@ -225,7 +225,7 @@ impl Core {
         let (is_after_queued, is_tls) =
             (state.in_flight.is_last_behind(&state.session), state.session.is_tls());
         let worker = self.cx.options.worker;
-        let origin = |slot| Origin::Client { worker, client, ticket, slot, is_tls, is_scan: false };
+        let origin = |slot| Origin::Client { worker, client, ticket, slot, is_tls };
         let (body, mut crossed_to) = (std::mem::take(&mut self.commands.scratch), None);
         match target {
             Target::Everywhere if spec.name == "ringfort|feed" => {
@@ -527,7 +527,7 @@ impl Core {
         }
         let InternalCommand { ticket, slot, is_tls, .. } = command;
         let (group, worker) = (GroupId::of(map.partitions.of(slot)), self.cx.options.worker);
-        let origin = Origin::Client { worker, client: HUB_CLIENT, ticket, slot, is_tls, is_scan: false };
+        let origin = Origin::Client { worker, client: HUB_CLIENT, ticket, slot, is_tls };
         let access = if command.is_write { Access::Write } else { Access::Read };
         self.execute(origin, group, access, false, &command.body, now);
     }

@@ -172,8 +172,7 @@ impl Core {
                 }
                 let command = state.session.take_fast(fast, args);
                 state.in_flight.add(&command);
-                let origin =
-                    Origin::Client { worker, client, ticket: command.ticket, slot, is_tls, is_scan: false };
+                let origin = Origin::Client { worker, client, ticket: command.ticket, slot, is_tls };
                 group.write_with(origin, command.args.body_bytes(), |body| command.encode(body));
                 if command.is_acceptable() {
                     group.note_acceptable_write();
