@@ -13,15 +13,13 @@
 //! bytes). An event that names a partition belongs to the leader term in the last [`HubEvent::LeaderTerm`] for that
 //! partition on its link.
 
-mod codec;
-
 mod claim;
 
 pub use claim::{SYNCED_LOG, decode_group_wait, encode_group_wait};
 
+use crate::codec::{Field, messages};
 use crate::frame::{self, FrameKind, Reader, WireError};
 use crate::leads::LeaderTerm;
-use codec::{Field, messages};
 use ringfort_ring::PartitionCount;
 
 /// Maximum number of subscriptions of one hub. A link with more is dropped.
@@ -109,7 +107,8 @@ pub enum WaitKind {
 }
 
 impl WaitKind {
-    const ALL: [Self; 5] = [Self::List, Self::SortedSet, Self::Stream, Self::Group, Self::Followers];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::List, Self::SortedSet, Self::Stream, Self::Group, Self::Followers];
 }
 
 /// The `after` of a [`HubRequest::Enter`] that waits for a lock to be free. Such an entry has the kind [`WaitKind::List`], and

@@ -32,6 +32,7 @@ pub mod acl;
 pub mod backup;
 pub mod budget;
 pub mod carried;
+mod codec;
 pub mod distributed;
 pub mod entry;
 pub mod feed;

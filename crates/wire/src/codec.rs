@@ -1,10 +1,10 @@
 //! Derives the encoding of hub requests and hub events from their declarations.
 
-use super::{Numbers, Topic, WaitKind};
 use crate::frame::{Reader, WireError, put_bytes};
+use crate::hub::{Numbers, Topic, WaitKind};
 use crate::leads::LeaderTerm;
 
-pub(super) trait Field<'a>: Sized {
+pub(crate) trait Field<'a>: Sized {
     fn put(self, out: &mut Vec<u8>);
     fn get(r: &mut Reader<'a>) -> Result<Self, WireError>;
 }
@@ -111,4 +111,4 @@ macro_rules! messages {
         }
     };
 }
-pub(super) use messages;
+pub(crate) use messages;
