@@ -112,3 +112,6 @@ macro_rules! messages {
     };
 }
 pub(crate) use messages;
+
+#[cfg(test)]
+pub(crate) mod tests;
