@@ -47,6 +47,7 @@ use ringfort_net::tls::{self, Tls};
 use ringfort_net::{LeaderContact, Registration, serve_cluster_queries};
 use ringfort_session::clients::{Clients, ConnectionPermit, MemoryLimit, SentinelRole};
 use ringfort_session::metrics::{self, Exposition};
+use ringfort_wire::counters::Port;
 use ringfort_wire::{ClusterMap, PeerSecret};
 use std::io;
 use std::sync::Arc;
@@ -268,7 +269,7 @@ fn answer_http(shared: &Shared, path: &str) -> Option<Response> {
             metrics::write_process("proxy", shared.now_us() / 1_000_000, epoch, &mut out);
             tls::write_metrics(shared.options.tls.as_ref().map(|options| &*options.tls), &mut out);
             shared.contact.write_metrics(&mut out);
-            metrics::write_clients(&[("proxy", &shared.clients)], &mut out);
+            metrics::write_clients(&[(Port::Proxy, &shared.clients)], &mut out);
             Some(Response { status: 200, content_type: metrics::CONTENT_TYPE, body: out.finish() })
         }
         "/health" | "/health/proxy" | "/health/settled" if epoch == 0 => {

@@ -1,6 +1,6 @@
 //! The last hour of a node's hits, misses, expired and evicted keys, for the page.
 
-use ringfort_wire::worker_stats::KeyEvents;
+use ringfort_wire::counters::{Counters, Table as _};
 use serde::Serialize;
 use std::collections::VecDeque;
 
@@ -18,21 +18,26 @@ pub(super) struct KeyHistory {
     /// Oldest first.
     intervals: VecDeque<Interval>,
     /// The counters at the end of the last interval.
-    counted: KeyEvents,
-    evicted_misses: u64,
+    counted: Counters,
 }
 
 impl KeyHistory {
-    /// Ends an interval at `end_s`, when the node's counters are `now` and `evicted_misses`.
-    pub(super) fn push(&mut self, end_s: u64, now: KeyEvents, evicted_misses: u64) {
-        let avoidable =
-            evicted_misses.saturating_sub(std::mem::replace(&mut self.evicted_misses, evicted_misses));
-        let before = std::mem::replace(&mut self.counted, now);
-        let KeyEvents { hits, misses, expired, evicted, .. } = now.zip(before, u64::saturating_sub);
+    /// Ends an interval at `end_s`, when the node's counters are `now`.
+    pub(super) fn push(&mut self, end_s: u64, now: Counters) {
+        let Counters { hits, misses, expired_keys, evicted_keys, evicted_misses, .. } =
+            now.since(&self.counted);
+        self.counted = now;
         // Intervals that lie in the future were recorded before the wall clock was set back.
         self.intervals.retain(|interval| interval.0 < end_s && end_s < interval.0 + KEPT_S);
-        if now != before {
-            self.intervals.push_back(Interval(end_s, hits, misses, expired, evicted, avoidable));
+        if [hits, misses, expired_keys, evicted_keys] != [0; 4] {
+            self.intervals.push_back(Interval(
+                end_s,
+                hits,
+                misses,
+                expired_keys,
+                evicted_keys,
+                evicted_misses,
+            ));
         }
     }
 
@@ -48,13 +53,20 @@ mod tests {
     #[test]
     fn an_interval_has_only_its_own_events_and_lasts_an_hour() {
         let mut history = KeyHistory::default();
-        let first = KeyEvents { hits: 4, misses: 3, expired: 2, expired_fields: 0, evicted: 1 };
-        let second = KeyEvents { hits: 10, ..first };
-        for (end_s, events) in [(5, first), (10, first), (15, second)] {
-            history.push(end_s, events, 2);
+        let first = Counters {
+            hits: 4,
+            misses: 3,
+            expired_keys: 2,
+            evicted_keys: 1,
+            evicted_misses: 2,
+            ..Counters::default()
+        };
+        let second = Counters { hits: 10, ..first };
+        for (end_s, counters) in [(5, first), (10, first), (15, second)] {
+            history.push(end_s, counters);
         }
         assert_eq!(history.json(), "[[5,4,3,2,1,2],[15,6,0,0,0,0]]");
-        history.push(3605, second, 2);
+        history.push(3605, second);
         assert_eq!(history.json(), "[[15,6,0,0,0,0]]");
     }
 }

@@ -28,7 +28,7 @@ impl Metrics {
             let end_s = end_of_interval().await;
             self.shared.clients.record_history(end_s);
             let totals = self.shared.totals(None);
-            self.key_history.lock().push(end_s, totals.events, totals.evicted_misses);
+            self.key_history.lock().push(end_s, totals);
         }
     }
 
@@ -65,9 +65,9 @@ impl Metrics {
             self.ports().map(|port| port.activity_json(map.as_deref(), now_ms)).collect();
         let largest = self.largest_keys();
         let keys = self.key_history.lock().json();
-        let databases = self.shared.database_bytes().into_iter();
+        let databases = self.shared.led_databases().into_iter();
         let databases: serde_json::Value = databases
-            .map(|(database, bytes)| serde_json::json!({ "database": database, "bytes": bytes }))
+            .map(|(database, sum)| serde_json::json!({ "database": database, "bytes": sum.bytes }))
             .collect();
         let resident = self.shared.usage.lock().rss_bytes;
         format!(

@@ -7,7 +7,7 @@ use crate::events::record_logged;
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
 use ringfort_session::EventKind;
-use ringfort_session::metrics::{Exposition, Kind};
+use ringfort_session::metrics::Exposition;
 use tracing::Level;
 
 /// Time without a leader after which a process is cut off. It outlasts several elections.
@@ -58,7 +58,7 @@ impl LeaderContact {
     /// Writes the metric `ringfort_cut_off`.
     pub fn write_metrics(&self, out: &mut Exposition) {
         let help = "1 after 3 s without any leader, else 0.";
-        out.single("ringfort_cut_off", Kind::Gauge, help, u8::from(self.is_cut_off()));
+        out.singles(&[("ringfort_cut_off", &u8::from(self.is_cut_off()), help)]);
     }
 }
 

@@ -156,6 +156,9 @@ pub const CLUSTER_CLIENTS: u16 = 10;
 /// From this level on, a cluster port that leads nothing reports the keyspace events of all partitions.
 pub const FOLLOWER_EVENTS: u16 = 11;
 
+/// From this level on, workers report any counter to the proxies, each under a number of its own.
+pub const NUMBERED_COUNTERS: u16 = 11;
+
 /// From this level on, a subscriber that may have missed an acknowledged message is disconnected.
 pub const MESSAGE_GAPS: u16 = 10;
 

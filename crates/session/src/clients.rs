@@ -26,7 +26,7 @@ mod waits;
 use crate::acknowledge::AcceptedWrites;
 use crate::advertised::Advertised;
 use crate::cluster_queries::ClusterQueries;
-use crate::data_stats::Shown;
+use crate::counters::Baselines;
 use crate::events::{Episode, journal};
 use crate::script_cache::{ScriptCache, ScriptUse};
 use crate::standalone::Standalone;
@@ -102,7 +102,7 @@ pub struct Clients {
     turned_away: AtomicU64,
     /// The totals at the last CONFIG RESETSTAT.
     base: Mutex<Snapshot>,
-    pub(crate) shown: Shown,
+    pub(crate) baselines: Baselines,
     transactions: TransactionCounts,
     accepted_writes: AcceptedWrites,
     rate: Mutex<Rate>,
@@ -266,7 +266,7 @@ impl Clients {
             accepted: AtomicU64::new(0),
             turned_away: AtomicU64::new(0),
             base: Mutex::default(),
-            shown: Shown::default(),
+            baselines: Baselines::default(),
             transactions: TransactionCounts::default(),
             accepted_writes: AcceptedWrites::default(),
             rate: Mutex::default(),

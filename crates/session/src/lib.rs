@@ -35,7 +35,7 @@
 //! The whole process:
 //!
 //! - [`clients`], [`open_files`]: the list of connections, and their limits.
-//! - [`stats`], [`data_stats`], [`transaction_stats`], [`metrics`]: what INFO and Prometheus show.
+//! - [`stats`], [`counters`], [`transaction_stats`], [`metrics`]: what INFO and Prometheus show.
 //! - [`advertised`], [`protected_mode`]: the address that a proxy reports, and who is served without a password.
 //! - `standalone`: SHUTDOWN and SAVE, for `ringfort up --single`.
 //! - `events`: what an operator needs to know afterwards.
@@ -51,7 +51,7 @@ pub mod clients;
 mod cluster_queries;
 mod commands;
 mod connection;
-pub mod data_stats;
+pub mod counters;
 mod dispatch;
 mod divided;
 mod events;
@@ -83,7 +83,7 @@ pub use cluster_queries::{
 pub use commands::auth::tool_login;
 pub use commands::client_list::{KillFilter, PauseRequest};
 pub use commands::cluster::map_json;
-pub use commands::info::{FollowerReads, Keyspace, ProcessInfo, REDIS_VERSION, Usage};
+pub use commands::info::{Keyspace, ProcessInfo, REDIS_VERSION, Usage};
 pub use divided::layout::Layout;
 pub use events::{Episode, Event, EventKind, Journal, Sender, journal};
 pub use multi::{OwnedCommand, QueuedCommands};

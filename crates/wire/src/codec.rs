@@ -1,18 +1,105 @@
-//! Derives the encoding of hub requests and hub events from their declarations.
+//! Derives the encoding of control frames from lists of their fields. Requests, replies and log entries have their own code.
+//!
+//! | field | bytes |
+//! | --- | --- |
+//! | an integer | little-endian |
+//! | a struct or a pair | its fields, in the order of the list |
+//! | a `bool`, or an enum without fields | its number (1) |
+//! | an enum with fields | the number of its variant (1), then those fields |
+//! | text, bytes or a list | its length in bytes (4), then its items |
+//! | a [`Tail`], written as `..field` | its items, up to the end of the body |
 
 use crate::frame::{Reader, WireError, put_bytes};
-use crate::hub::{Numbers, Topic, WaitKind};
-use crate::leads::LeaderTerm;
+use ringfort_ring::{NodeId, PartitionId, Slot};
 
+/// A value that has an encoding.
 pub(crate) trait Field<'a>: Sized {
-    fn put(self, out: &mut Vec<u8>);
+    fn put(&self, out: &mut Vec<u8>);
     fn get(r: &mut Reader<'a>) -> Result<Self, WireError>;
 }
+
+/// A value that needs no length if it is the last of its body.
+pub(crate) trait Tail<'a>: Sized {
+    fn put_tail(&self, out: &mut Vec<u8>);
+    fn get_tail(r: &mut Reader<'a>) -> Result<Self, WireError>;
+}
+
+/// Implements [`Field`] for a struct.
+macro_rules! fields {
+    ($type:ty { $($field:tt),* $(; ..$tail:tt)? }) => {
+        impl<'a> $crate::codec::Field<'a> for $type {
+            fn put(&self, out: &mut Vec<u8>) {
+                $($crate::codec::Field::put(&self.$field, out);)*
+                $($crate::codec::Tail::put_tail(&self.$tail, out);)?
+            }
+
+            fn get(r: &mut $crate::frame::Reader<'a>) -> Result<Self, $crate::WireError> {
+                Ok(Self {
+                    $($field: $crate::codec::Field::get(r)?,)*
+                    $($tail: $crate::codec::Tail::get_tail(r)?,)?
+                })
+            }
+        }
+    };
+}
+
+/// Implements [`Field`] for an enum, given the number and the fields of each variant.
+macro_rules! variants {
+    ($type:ty { $($number:literal $variant:ident $({ $($field:ident),* })? $(($($one:ident)? $(..$tail:ident)?))?),* }) => {
+        impl<'a> $crate::codec::Field<'a> for $type {
+            fn put(&self, out: &mut Vec<u8>) {
+                match self {$(
+                    Self::$variant $({ $($field),* })? $(($($one)? $($tail)?))? => {
+                        out.push($number);
+                        $($($crate::codec::Field::put($field, out);)*)?
+                        $($($crate::codec::Field::put($one, out);)? $($crate::codec::Tail::put_tail($tail, out);)?)?
+                    }
+                )*}
+            }
+
+            fn get(r: &mut $crate::frame::Reader<'a>) -> Result<Self, $crate::WireError> {
+                match r.u8()? {
+                    $($number => {
+                        $($(let $field = $crate::codec::Field::get(r)?;)*)?
+                        $($(let $one = $crate::codec::Field::get(r)?;)? $(let $tail = $crate::codec::Tail::get_tail(r)?;)?)?
+                        Ok(Self::$variant $({ $($field),* })? $(($($one)? $($tail)?))?)
+                    })*
+                    _ => Err(r.malformed()),
+                }
+            }
+        }
+    };
+}
+
+/// Gives `encode` and `decode` to the type that frames of the [`FrameKind`](crate::FrameKind) with the same name hold.
+/// A struct can list its [`fields`] here. Bytes after the last field are ignored.
+macro_rules! framed {
+    ($name:ident $($fields:tt)?) => {
+        $($crate::codec::fields!($name $fields);)?
+
+        impl $name {
+            /// Appends the frame.
+            pub fn encode(&self, out: &mut Vec<u8>) {
+                $crate::frame::put(out, $crate::FrameKind::$name, |out| $crate::codec::Field::put(self, out));
+            }
+
+            /// Reads the frame's body.
+            ///
+            /// # Errors
+            /// The body is malformed. The caller should drop the link.
+            pub fn decode(body: &[u8]) -> Result<Self, $crate::WireError> {
+                $crate::codec::Field::get(&mut $crate::frame::Reader::new(body, concat!(stringify!($name), " frame")))
+            }
+        }
+    };
+}
+
+pub(crate) use {fields, framed, variants};
 
 macro_rules! integers {
     ($($type:ty),*) => {$(
         impl Field<'_> for $type {
-            fn put(self, out: &mut Vec<u8>) {
+            fn put(&self, out: &mut Vec<u8>) {
                 out.extend_from_slice(&self.to_le_bytes());
             }
 
@@ -22,36 +109,35 @@ macro_rules! integers {
         }
     )*};
 }
-integers!(u8, u16, u32, u64);
+integers!(u8, u16, u32, u64, u128);
 
-macro_rules! choices {
-    ($($type:ty: $all:expr),*) => {$(
-        impl Field<'_> for $type {
-            fn put(self, out: &mut Vec<u8>) {
-                out.push(self as u8);
-            }
+fields!(NodeId { 0 });
+fields!(PartitionId { 0 });
+fields!(Slot { 0 });
 
-            fn get(r: &mut Reader<'_>) -> Result<Self, WireError> {
-                $all.get(usize::from(r.u8()?)).copied().ok_or_else(|| r.malformed())
-            }
-        }
-    )*};
-}
-choices!(bool: [false, true], Topic: Self::ALL, WaitKind: Self::ALL);
-
-impl Field<'_> for LeaderTerm {
-    fn put(self, out: &mut Vec<u8>) {
-        self.incarnation.put(out);
-        self.term.put(out);
+impl Field<'_> for bool {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.push(u8::from(*self));
     }
 
     fn get(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        Ok(Self { incarnation: r.u32()?, term: r.u64()? })
+        [false, true].get(usize::from(r.u8()?)).copied().ok_or_else(|| r.malformed())
+    }
+}
+
+impl<'a, A: Field<'a>, B: Field<'a>> Field<'a> for (A, B) {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.0.put(out);
+        self.1.put(out);
+    }
+
+    fn get(r: &mut Reader<'a>) -> Result<Self, WireError> {
+        Ok((A::get(r)?, B::get(r)?))
     }
 }
 
 impl<'a> Field<'a> for &'a [u8] {
-    fn put(self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Vec<u8>) {
         put_bytes(out, self);
     }
 
@@ -60,8 +146,8 @@ impl<'a> Field<'a> for &'a [u8] {
     }
 }
 
-impl<'a> Field<'a> for Numbers<'a> {
-    fn put(self, out: &mut Vec<u8>) {
+impl<'a> Field<'a> for &'a [[u8; 8]] {
+    fn put(&self, out: &mut Vec<u8>) {
         put_bytes(out, self.as_flattened());
     }
 
@@ -73,45 +159,41 @@ impl<'a> Field<'a> for Numbers<'a> {
     }
 }
 
-/// Declares the enum that frames of the [`FrameKind`](crate::FrameKind) with the same name hold.
-macro_rules! messages {
-    ($(#[$doc:meta])* $name:ident {
-        $($(#[$about:meta])* $number:literal $variant:ident { $($field:ident: $type:ty),* })*
-    }) => {
-        $(#[$doc])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        #[expect(missing_docs, reason = "each variant explains its fields")]
-        pub enum $name<'a> {
-            $($(#[$about])* $variant { $($field: $type),* },)*
-        }
+impl Field<'_> for String {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_bytes(out, self.as_bytes());
+    }
 
-        impl<'a> $name<'a> {
-            /// Appends the frame.
-            pub fn encode(&self, out: &mut Vec<u8>) {
-                frame::put(out, FrameKind::$name, |out| match *self {
-                    $(Self::$variant { $($field),* } => {
-                        out.push($number);
-                        $(Field::put($field, out);)*
-                    })*
-                });
-            }
-
-            /// Reads the frame's body.
-            ///
-            /// # Errors
-            /// The body is malformed. The caller should drop the link.
-            pub fn decode(body: &'a [u8]) -> Result<Self, WireError> {
-                let mut r = Reader::new(body, concat!(stringify!($name), " frame"));
-                let message = match r.u8()? {
-                    $($number => Self::$variant { $($field: Field::get(&mut r)?),* },)*
-                    _ => return Err(r.malformed()),
-                };
-                if r.is_empty() { Ok(message) } else { Err(r.malformed()) }
-            }
-        }
-    };
+    fn get(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        r.text().map(str::to_owned)
+    }
 }
-pub(crate) use messages;
+
+impl<'a, T: Field<'a>> Field<'a> for Vec<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        let mut items = Vec::new();
+        self.put_tail(&mut items);
+        put_bytes(out, &items);
+    }
+
+    fn get(r: &mut Reader<'a>) -> Result<Self, WireError> {
+        Self::get_tail(&mut Reader::new(r.bytes()?, "list"))
+    }
+}
+
+impl<'a, T: Field<'a>> Tail<'a> for Vec<T> {
+    fn put_tail(&self, out: &mut Vec<u8>) {
+        self.iter().for_each(|item| item.put(out));
+    }
+
+    fn get_tail(r: &mut Reader<'a>) -> Result<Self, WireError> {
+        let mut items = Self::new();
+        while !r.is_empty() {
+            items.push(T::get(r)?);
+        }
+        Ok(items)
+    }
+}
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -17,7 +17,7 @@ mod claim;
 
 pub use claim::{SYNCED_LOG, decode_group_wait, encode_group_wait};
 
-use crate::codec::{Field, messages};
+use crate::codec::{Field, variants};
 use crate::frame::{self, FrameKind, Reader, WireError};
 use crate::leads::LeaderTerm;
 use ringfort_ring::PartitionCount;
@@ -60,6 +60,8 @@ pub enum Topic {
     /// CLIENT TRACKING with BCAST.
     Prefix,
 }
+
+variants!(Topic { 0 Channel, 1 Pattern, 2 Shard, 3 Prefix });
 
 impl Topic {
     /// All topics, indexed by their wire number.
@@ -106,10 +108,7 @@ pub enum WaitKind {
     Followers,
 }
 
-impl WaitKind {
-    pub(crate) const ALL: [Self; 5] =
-        [Self::List, Self::SortedSet, Self::Stream, Self::Group, Self::Followers];
-}
+variants!(WaitKind { 0 List, 1 SortedSet, 2 Stream, 3 Group, 4 Followers });
 
 /// The `after` of a [`HubRequest::Enter`] that waits for a lock to be free. Such an entry has the kind [`WaitKind::List`], and
 /// its `group` is the owner.
@@ -121,6 +120,39 @@ pub const RIGHT_END: &[u8] = b"right";
 
 /// A list of encoded 64-bit numbers.
 pub type Numbers<'a> = &'a [[u8; 8]];
+
+/// Declares the enum that frames of the [`FrameKind`] with the same name hold.
+macro_rules! messages {
+    ($(#[$doc:meta])* $name:ident {
+        $($(#[$about:meta])* $number:literal $variant:ident { $($field:ident: $type:ty),* })*
+    }) => {
+        $(#[$doc])*
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[expect(missing_docs, reason = "each variant explains its fields")]
+        pub enum $name<'a> {
+            $($(#[$about])* $variant { $($field: $type),* },)*
+        }
+
+        variants!($name<'a> { $($number $variant { $($field),* }),* });
+
+        impl<'a> $name<'a> {
+            /// Appends the frame.
+            pub fn encode(&self, out: &mut Vec<u8>) {
+                frame::put(out, FrameKind::$name, |out| self.put(out));
+            }
+
+            /// Reads the frame's body.
+            ///
+            /// # Errors
+            /// The body is malformed. The caller should drop the link.
+            pub fn decode(body: &'a [u8]) -> Result<Self, WireError> {
+                let mut r = Reader::new(body, concat!(stringify!($name), " frame"));
+                let message = Self::get(&mut r)?;
+                if r.is_empty() { Ok(message) } else { Err(r.malformed()) }
+            }
+        }
+    };
+}
 
 messages! {
     /// A message from a hub to a worker. One that names a `leader_term` is dropped unless the worker leads in

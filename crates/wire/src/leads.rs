@@ -9,6 +9,7 @@
 //! The list is complete: a worker does not lead any of its partitions that is missing. So each frame repairs the effect
 //! of a lost or late one. It is only a routing hint, and no guarantee depends on it.
 
+use crate::codec::fields;
 use crate::frame::{self, FrameKind, Reader, WireError};
 use crate::map::split::{splits_of, with_splits, without_splits};
 use ringfort_ring::{NodeId, PartitionId};
@@ -21,6 +22,8 @@ pub struct LeaderTerm {
     /// Raft's term.
     pub term: u64,
 }
+
+fields!(LeaderTerm { incarnation, term });
 
 /// What one worker leads.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -17,7 +17,7 @@
 //! - [`script`]: the commands about scripts; [`functions`]: libraries of functions; [`monitored`]: what MONITOR shows
 //!   of a script.
 //! - [`many`]: a read of several partitions in one request; [`read_index`]: how far followers must apply before they read.
-//! - [`leads`], [`worker_stats`], [`working`]: a worker's reports of its leadership, its counters and its progress.
+//! - [`leads`], [`worker_report`], [`working`]: a worker's reports of its leadership, its [counters](mod@counters) and its progress.
 //! - [`hub`]: requests and events for pub/sub, blocking commands and tracking; [`carried`]: what a script publishes.
 //! - [`entry`]: what a Raft log entry of a partition holds.
 //! - [`map`]: the cluster map with its epoch; [`budget`]: how much memory it gives each node.
@@ -33,6 +33,7 @@ pub mod backup;
 pub mod budget;
 pub mod carried;
 mod codec;
+pub mod counters;
 pub mod distributed;
 pub mod entry;
 pub mod feed;
@@ -57,7 +58,7 @@ mod stamps;
 pub mod transaction;
 pub mod usage;
 mod version;
-pub mod worker_stats;
+pub mod worker_report;
 pub mod working;
 
 pub use flush::{FLUSH_UNDO_SECONDS, FlushReach, FlushTime};

@@ -7,7 +7,7 @@ use ringfort_session::link::LinkId;
 use ringfort_wire::distributed::HoldReport;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::request::ReplyPart;
-use ringfort_wire::worker_stats::WorkerReport;
+use ringfort_wire::worker_report::{WorkerReport, level10};
 use ringfort_wire::working::Working;
 use ringfort_wire::{FrameKind, Reply, WireError, frame};
 
@@ -77,7 +77,8 @@ impl Proxy {
                 }
                 FrameKind::Leads => self.link_leads(link, frame.body, now_us)?,
                 FrameKind::HubEvent => self.link_hub_event(link, frame.body, now_us)?,
-                FrameKind::WorkerStats => self.link_worker_stats(link, frame.body)?,
+                FrameKind::WorkerReport => self.link_report(link, WorkerReport::decode(frame.body)?),
+                FrameKind::WorkerStats => self.link_report(link, level10::decode(frame.body)?),
                 FrameKind::Working => self.link_working(link, frame.body, now_us)?,
                 kind => return Err(WireError::UnknownKind(kind.number())),
             }
@@ -95,12 +96,9 @@ impl Proxy {
         self.upstream.handle_leads(link, body)
     }
 
-    /// Handles a frame of [worker stats](ringfort_wire::worker_stats).
-    ///
-    /// # Errors
-    /// The frame is malformed. The caller should drop the link.
-    pub fn link_worker_stats(&mut self, link: LinkId, body: &[u8]) -> Result<(), WireError> {
-        WorkerReport::decode(body).map(|report| self.upstream.handle_worker_report(link, report))
+    /// Handles a worker's report of its counters and sizes.
+    pub fn link_report(&mut self, link: LinkId, report: WorkerReport) {
+        self.upstream.handle_worker_report(link, report);
     }
 
     /// Handles a [`Working`](ringfort_wire::FrameKind::Working) frame, in which a leader reports progress.

@@ -362,7 +362,6 @@ impl Worker {
             clients_max: shared.options.client_connections_max as u64,
             usage: ringfort_net::process::usage(),
             keyspace: None,
-            follower_reads: None,
         });
     }
 }

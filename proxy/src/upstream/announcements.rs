@@ -1,18 +1,15 @@
 //! Handles what nodes announce without being asked: which partitions they [lead](ringfort_wire::leads), and their
-//! [worker stats](ringfort_wire::worker_stats).
+//! [reports](ringfort_wire::worker_report).
 
 use super::{Next, Upstream};
-use ringfort_session::data_stats::DataStats;
+use ringfort_session::counters::DataStats;
 use ringfort_session::hub::DatabaseCounts;
 use ringfort_session::link::LinkId;
-use ringfort_session::transaction_stats::PartitionStats;
 use ringfort_wire::WireError;
+use ringfort_wire::counters::{Counters, DatabaseCounters, Table as _};
 use ringfort_wire::leads::{LeaderTerm, Leads};
-use ringfort_wire::worker_stats::{KeyEvents, WorkerReport};
+use ringfort_wire::worker_report::{Databases, WorkerReport};
 use std::collections::BTreeMap;
-
-/// The keys and the expiring keys of each database that has any.
-type KeysByDatabase = Vec<(u8, [u64; 3])>;
 
 /// The latest announcements of all nodes.
 #[derive(Debug, Default)]
@@ -22,26 +19,24 @@ pub(super) struct Announcements {
     /// For each partition, its size in bytes as last reported by its leader.
     bytes: Vec<u64>,
     peak_bytes: u64,
-    /// For each partition, the keys, expiring keys and bytes of its databases as last reported by its leader.
-    key_counts: Vec<Option<KeysByDatabase>>,
+    /// For each partition, its databases as last reported by its leader.
+    databases: Vec<Option<Databases>>,
     /// The last announcement on each link that is up, after the number of splits that its worker had followed.
     leads: BTreeMap<LinkId, (u8, Leads)>,
     reports: BTreeMap<LinkId, WorkerReport>,
     /// The final counters of processes that have since restarted, so that the totals never decrease.
-    past: KeyEvents,
-    past_evicted_misses: u64,
+    past: Counters,
 }
 
 impl Announcements {
-    /// Forgets the leader terms, memory figures and transactions announced on a lost link. Its counters are kept.
+    /// Forgets the leader terms of a lost link, and its share of the summed gauges. Its totals are kept.
     pub(super) fn lose(&mut self, link: LinkId) {
         self.leads.remove(&link);
         for term in &mut self.terms {
             term.take_if(|(_, by)| *by == link);
         }
         if let Some(report) = self.reports.get_mut(&link) {
-            (report.stats.resident_bytes, report.stats.replica_bytes) = (0, 0);
-            (report.held_slots, report.waiting_writes, report.decisions) = (0, 0, 0);
+            report.counters = report.counters.only(|row| row.only_grows || row.is_highest);
         }
     }
 
@@ -53,47 +48,43 @@ impl Announcements {
 
     /// The totals for the cluster; `None` until a node has reported its stats.
     pub(super) fn figures(&self) -> Option<DataStats> {
-        let mut events = self.past;
-        self.reports.values().for_each(|report| events.add(report.stats.events));
         (!self.reports.is_empty()).then(|| DataStats {
-            events,
+            counters: self.counters(),
             partitions: self.bytes.len() as u64,
             used_bytes: self.used_bytes(),
             peak_bytes: self.peak_bytes,
-            resident_bytes: self.sum(|report| report.stats.resident_bytes),
-            replica_bytes: self.sum(|report| report.stats.replica_bytes),
         })
+    }
+
+    /// The sum of all workers' counters.
+    pub(super) fn counters(&self) -> Counters {
+        let mut sum = self.past;
+        self.reports.values().for_each(|report| sum.add(&report.counters));
+        sum
     }
 
     /// The sums of the last reported key counts; `None` unless each partition has reported.
     pub(super) fn key_counts(&self) -> Option<DatabaseCounts> {
-        let mut sums = BTreeMap::<usize, [u64; 3]>::new();
-        for databases in &self.key_counts {
-            for (database, counts) in databases.as_ref()? {
-                let sum = sums.entry(usize::from(*database)).or_default();
-                sum.iter_mut().zip(&counts[..2]).for_each(|(sum, count)| *sum = sum.saturating_add(*count));
-            }
-        }
-        (!self.key_counts.is_empty()).then(|| sums.into_iter().collect())
+        let is_complete = !self.databases.is_empty() && self.databases.iter().all(Option::is_some);
+        let counts =
+            |(database, sum): (u8, DatabaseCounters)| (database.into(), [sum.keys, sum.expiring_keys, 0]);
+        is_complete.then(|| self.databases().into_iter().map(counts).collect())
     }
 
     /// The last reported bytes of each partition.
     pub(super) fn partition_bytes(&self) -> Vec<Option<u64>> {
         self.bytes
             .iter()
-            .zip(&self.key_counts)
+            .zip(&self.databases)
             .map(|(bytes, counts)| counts.as_ref().map(|_| *bytes))
             .collect()
     }
 
-    /// The sums of the last reported bytes of each database.
-    pub(super) fn database_bytes(&self) -> BTreeMap<u8, u64> {
-        let mut sums = BTreeMap::<u8, u64>::new();
-        // A node of 0.5.0 reports no bytes.
-        for (database, [.., bytes]) in self.key_counts.iter().flatten().flatten().filter(|(_, it)| it[2] != 0)
-        {
-            let sum = sums.entry(*database).or_default();
-            *sum = sum.saturating_add(*bytes);
+    /// The sums of the last reported counters of each database.
+    pub(super) fn databases(&self) -> BTreeMap<u8, DatabaseCounters> {
+        let mut sums = BTreeMap::<u8, DatabaseCounters>::new();
+        for (database, counters) in self.databases.iter().flatten().flatten() {
+            sums.entry(*database).or_default().add(counters);
         }
         sums
     }
@@ -102,30 +93,7 @@ impl Announcements {
     pub(super) fn replica_bytes(&self, node: usize) -> Option<u64> {
         let of_node =
             self.reports.iter().filter(|(link, _)| link.node == node && self.leads.contains_key(link));
-        of_node.map(|(_, report)| report.stats.replica_bytes).reduce(u64::saturating_add)
-    }
-
-    pub(super) fn evicted_misses(&self) -> u64 {
-        self.sum(|report| report.evicted_misses).saturating_add(self.past_evicted_misses)
-    }
-
-    pub(super) fn scripts(&self) -> [u64; 2] {
-        let max = |of: fn(&WorkerReport) -> u64| self.reports.values().map(of).max().unwrap_or(0);
-        [max(|report| report.scripts), max(|report| report.script_bytes)]
-    }
-
-    /// The gauges of transactions, summed over the workers whose links are up.
-    pub(super) fn transactions(&self) -> PartitionStats {
-        PartitionStats {
-            held_slots: self.sum(|report| report.held_slots),
-            waiting_writes: self.sum(|report| report.waiting_writes),
-            decisions: self.sum(|report| report.decisions),
-            ..PartitionStats::default()
-        }
-    }
-
-    fn sum(&self, of: fn(&WorkerReport) -> u64) -> u64 {
-        self.reports.values().map(of).fold(0, u64::saturating_add)
+        of_node.map(|(_, report)| report.counters.replica_bytes).reduce(u64::saturating_add)
     }
 
     fn used_bytes(&self) -> u64 {
@@ -152,7 +120,7 @@ impl Upstream {
     pub(super) fn apply_early_announcements(&mut self) {
         self.announcements.terms.fill(None);
         self.announcements.bytes.clear();
-        self.announcements.key_counts.clear();
+        self.announcements.databases.clear();
         for link in self.announcements.leads.keys().copied().collect::<Vec<_>>() {
             self.apply_leads(link);
             self.apply_sizes(link);
@@ -207,32 +175,28 @@ impl Upstream {
         let (count, has_same_count) = (self.partition_count(), self.has_same_count(link));
         let announcements = &mut self.announcements;
         announcements.bytes.resize(count.into(), 0);
-        announcements.key_counts.resize(count.into(), None);
+        announcements.databases.resize(count.into(), None);
         let Some(report) = announcements.reports.get_mut(&link).filter(|_| has_same_count) else { return };
-        for (partition, bytes) in core::mem::take(&mut report.stats.led_bytes) {
+        for (partition, bytes) in core::mem::take(&mut report.led_bytes) {
             if let Some(known) = announcements.bytes.get_mut(usize::from(partition.0)) {
                 *known = bytes;
             }
         }
-        for (partition, counts) in core::mem::take(&mut report.key_counts) {
-            if let Some(known) = announcements.key_counts.get_mut(usize::from(partition.0)) {
+        for (partition, counts) in core::mem::take(&mut report.databases) {
+            if let Some(known) = announcements.databases.get_mut(usize::from(partition.0)) {
                 *known = Some(counts);
             }
         }
         announcements.peak_bytes = announcements.peak_bytes.max(announcements.used_bytes());
     }
 
-    /// Stores the stats that a worker has reported.
+    /// Stores what a worker has reported.
     pub(crate) fn handle_worker_report(&mut self, link: LinkId, report: WorkerReport) {
         let announcements = &mut self.announcements;
         // A different run id means that the node has restarted, and its counters have started again from zero.
-        let run = report.stats.run;
-        if let Some(ended) =
-            announcements.reports.insert(link, report).filter(|before| before.stats.run != run)
-        {
-            announcements.past.add(ended.stats.events);
-            announcements.past_evicted_misses =
-                announcements.past_evicted_misses.saturating_add(ended.evicted_misses);
+        let run = report.run;
+        if let Some(ended) = announcements.reports.insert(link, report).filter(|before| before.run != run) {
+            announcements.past.add(&ended.counters.only(|row| row.only_grows));
         }
         self.apply_sizes(link);
     }

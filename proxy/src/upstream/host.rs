@@ -2,11 +2,11 @@
 
 use super::Upstream;
 use ringfort_ring::{NodeId, PartitionId};
-use ringfort_session::data_stats::DataStats;
+use ringfort_session::counters::DataStats;
 use ringfort_session::hub::DatabaseCounts;
-use ringfort_session::transaction_stats::PartitionStats;
 use ringfort_session::{Host, ProcessInfo, RingfortQuery, map_json};
 use ringfort_wire::ClusterMap;
+use ringfort_wire::counters::DatabaseCounters;
 
 impl Host for Upstream {
     fn map(&self) -> Option<&ClusterMap> {
@@ -18,16 +18,9 @@ impl Host for Upstream {
         self.nodes.get(leader).map(|node| &node.id)
     }
 
-    fn transactions(&self) -> PartitionStats {
-        self.announcements.transactions()
-    }
-
-    fn evicted_misses(&self) -> u64 {
-        self.announcements.evicted_misses()
-    }
-
     fn scripts(&self) -> [u64; 2] {
-        self.announcements.scripts()
+        let counters = self.announcements.counters();
+        [counters.scripts, counters.script_bytes]
     }
 
     fn my_node(&self) -> Option<&NodeId> {
@@ -58,8 +51,8 @@ impl Host for Upstream {
         self.announcements.partition_bytes()
     }
 
-    fn database_bytes(&self) -> std::collections::BTreeMap<u8, u64> {
-        self.announcements.database_bytes()
+    fn databases(&self) -> std::collections::BTreeMap<u8, DatabaseCounters> {
+        self.announcements.databases()
     }
 
     fn node_bytes(&self) -> Vec<(&NodeId, u64)> {

@@ -18,7 +18,7 @@ use ringfort_wire::leads::Leads;
 use ringfort_wire::many::{self, ReadMany};
 use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
 use ringfort_wire::request::{CommandBody, Reply, Request, Status};
-use ringfort_wire::worker_stats::WorkerStats;
+use ringfort_wire::worker_report::{WorkerReport, level10};
 use ringfort_wire::{ClusterMap, FrameKind, MetaAnswer, MetaChange, PeerSecret, carried, settings};
 use std::sync::OnceLock;
 
@@ -88,7 +88,15 @@ pub fn body(kind: u8, bytes: &[u8]) {
         }
         16 => read_many(bytes),
         17 => round_trip(bytes, Leads::decode, |leads, out| leads.encode(0, out)),
-        18 => round_trip(bytes, WorkerStats::decode, |stats, out| stats.encode(out)),
+        // Zeros, unknown counters and the order of the entries are lost, so the bytes need not come back.
+        18 => drop(level10::decode(bytes)),
+        19 => {
+            if let Ok(report) = WorkerReport::decode(bytes) {
+                let mut again = Vec::new();
+                report.encode(&mut again);
+                assert_eq!(WorkerReport::decode(&again[frame::FRAME_HEADER_BYTES..]), Ok(report));
+            }
+        }
         10 => {
             round_trip(bytes, Request::decode, |request, out| request.encode(out));
             if let Ok(request) = Request::decode(bytes) {

@@ -59,8 +59,8 @@ pub(crate) fn global_primary_order(earlier: &Proposal, later: &Proposal) -> Chec
 
 /// How many reads `group` has answered as a leader, under its lease or after a round.
 pub(crate) fn leader_reads(group: &Group) -> u64 {
-    let (activity, _) = group.counts();
-    activity.lease_reads + activity.round_reads
+    let counters = group.counters();
+    counters.lease_reads + counters.round_reads
 }
 
 /// A leader answers from its state only after it has applied all that its predecessors committed. Call this when

@@ -476,9 +476,9 @@ impl World {
         self.report.downs = self.invariants.downs;
         self.report.resizes = std::mem::take(&mut self.invariants.resizes);
         let cores = self.nodes.iter().flat_map(|n| n.workers.iter().filter_map(|w| w.core.as_ref()));
-        for status in cores.flat_map(|core| core.groups()).map(|group| group.status()) {
-            self.report.evicted += status.evicted_keys;
-            self.report.follower_reads += status.activity.follower_reads;
+        for counters in cores.flat_map(|core| core.groups()).map(|group| group.counters()) {
+            self.report.evicted += counters.evicted_keys;
+            self.report.follower_reads += counters.follower_reads;
         }
         self.count_splits();
         self.check_hot_partition()?;

@@ -7,6 +7,7 @@ use ringfort_session::clients::Address;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::map::split::NOT_EXECUTED;
 use ringfort_wire::request::ReplyPart;
+use ringfort_wire::worker_report::{WorkerReport, level10};
 use ringfort_wire::{FrameKind, Reply, Status, frame};
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -195,7 +196,12 @@ impl World {
                         FrameKind::Working => core.link_working(link, f.body, self.now),
                         FrameKind::Leads => core.link_leads(link, f.body, self.now),
                         FrameKind::HubEvent => core.link_hub_event(link, f.body, self.now),
-                        FrameKind::WorkerStats => core.link_worker_stats(link, f.body),
+                        FrameKind::WorkerReport => {
+                            WorkerReport::decode(f.body).map(|it| core.link_report(link, it))
+                        }
+                        FrameKind::WorkerStats => {
+                            level10::decode(f.body).map(|it| core.link_report(link, it))
+                        }
                         _ => Ok(()),
                     };
                     taken.map_err(|e| e.to_string())?;

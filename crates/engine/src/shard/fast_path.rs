@@ -75,7 +75,7 @@ impl Group {
             return false;
         }
         self.reads.is_used = true;
-        self.activity.lease_reads += 1;
+        self.counters.lease_reads += 1;
         true
     }
 

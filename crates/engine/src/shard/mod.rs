@@ -77,10 +77,11 @@ use ringfort_ring::{NodeId, Slot};
 use ringfort_session::Ticket;
 use ringfort_store::{LargeValue, Store};
 use ringfort_wire::GroupId;
+use ringfort_wire::counters::Counters;
 use ringfort_wire::entry::OPS_MAX;
 use ringfort_wire::request::Status;
 use rounds::{Taken, Unpersisted};
-pub use status::{Activity, FollowerStatus, GroupStatus};
+pub use status::{FollowerStatus, GroupStatus};
 use std::collections::VecDeque;
 use std::rc::Rc;
 pub use transactions::announced::ProxyScript;
@@ -362,7 +363,8 @@ pub struct Group {
     sealing: split::Sealing,
     memory: Memory,
     snapshots: snapshot_size::SnapshotState,
-    activity: Activity,
+    /// The totals that the replica counts itself; see [`Group::counters`].
+    counters: Counters,
     times: timing::Times,
     seed: u64,
     limits: Limits,
@@ -420,7 +422,7 @@ impl Group {
             following_batch: 0,
             sealing: split::Sealing::default(),
             memory: Memory::new(seed, start.id),
-            activity: Activity::default(),
+            counters: Counters::default(),
             times: timing::Times::default(),
             seed,
             limits,
@@ -750,13 +752,13 @@ impl Group {
     fn change_role(&mut self, led_term: u64, ports: &mut impl Ports) {
         let has_handed_over = led_term == 0 && self.leadership.transferee().is_some();
         if let Some(previous) = self.raft.leader().and_then(|leader| self.leadership.follow(leader)) {
-            self.activity.leader_changes += u64::from(previous != 0);
+            self.counters.leader_changes += u64::from(previous != 0);
             self.update_rank();
             // The previous leader will not answer this follower's pending ReadIndex requests.
             self.reads.forget_inflight_rounds();
         }
         if led_term != self.led_term {
-            self.activity.elections_won += u64::from(led_term != 0);
+            self.counters.elections_won += u64::from(led_term != 0);
             self.led_term = led_term;
             self.acceptance = None;
             self.sealing = split::Sealing::default();

@@ -762,16 +762,16 @@ impl Group {
         // The read is valid. Update the statistics, then reply, or let a long read continue.
         let mut age_us = None;
         if read.is_followers {
-            self.activity.follower_reads += 1;
+            self.counters.follower_reads += 1;
             if !read.is_confirmed {
                 let age = now.boot_us.saturating_sub(self.reads.confirmed.1);
-                self.activity.follower_age_us_max = self.activity.follower_age_us_max.max(age);
+                self.counters.follower_age_us_max = self.counters.follower_age_us_max.max(age);
                 age_us = Some(age);
             }
         } else if !matches!(read.origin, Origin::Follower { .. }) {
             let by = match read.is_confirmed {
-                true => &mut self.activity.round_reads,
-                false => &mut self.activity.lease_reads,
+                true => &mut self.counters.round_reads,
+                false => &mut self.counters.lease_reads,
             };
             *by += 1;
         }

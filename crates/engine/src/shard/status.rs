@@ -7,7 +7,7 @@ use ringfort_cluster::meta::recover::first_index;
 use ringfort_ring::NodeId;
 use ringfort_store::{Lookups, MemoryLimit, Store};
 use ringfort_wire::GroupId;
-use ringfort_wire::worker_stats::KeyEvents;
+use ringfort_wire::counters::Counters;
 
 /// The status of a group, as one replica sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,37 +40,8 @@ pub struct GroupStatus {
     pub evicted_keys: u64,
     /// The leader's view of its followers; empty on other replicas.
     pub followers: Vec<FollowerStatus>,
-    /// Counters since the replica started, and current queue lengths.
-    pub activity: Activity,
     /// The membership at the applied index.
     pub membership: Membership,
-}
-
-/// A replica's counters since it started, and its current queue lengths.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Activity {
-    /// Times that this replica became the leader.
-    pub elections_won: u64,
-    /// Times that this replica saw the leader change.
-    pub leader_changes: u64,
-    /// Writes that this replica has taken as the leader.
-    pub writes: u64,
-    /// Reads answered under the lease.
-    pub lease_reads: u64,
-    /// Reads answered after a round to a quorum.
-    pub round_reads: u64,
-    /// Rounds issued on behalf of reads: by the leader to a quorum, by a follower to the leader.
-    pub read_rounds: u64,
-    /// Reads that this replica answered as a follower.
-    pub follower_reads: u64,
-    /// Greatest age (staleness) at which this replica answered a follower read without waiting, µs.
-    pub follower_age_us_max: u64,
-    /// Bytes of writes that wait to be proposed.
-    pub queued_bytes: u64,
-    /// Entries proposed and not applied.
-    pub inflight_entries: u64,
-    /// Reads that wait.
-    pub waiting_reads: u64,
 }
 
 /// A follower as its leader sees it.
@@ -126,28 +97,32 @@ impl Group {
             evicted_keys: self.memory.evicted_keys,
             followers: self.follower_statuses(),
             membership: self.raft.membership().clone(),
-            activity: Activity {
-                queued_bytes: self.queue.bytes() as u64,
-                inflight_entries: self.inflight.len() as u64,
-                waiting_reads: self.reads.waiting_len() as u64,
-                ..self.activity
-            },
         }
     }
 
-    /// What this replica has counted since its start.
-    pub fn counts(&self) -> (&Activity, KeyEvents) {
-        let Lookups { hits, misses, .. } = self.lookups();
-        (
-            &self.activity,
-            KeyEvents {
-                hits,
-                misses,
-                expired: self.expired.keys,
-                expired_fields: self.expired.fields,
-                evicted: self.memory.evicted_keys,
-            },
-        )
+    /// The totals that this replica has counted since its start. The gauges are 0.
+    pub fn counters(&self) -> Counters {
+        let Lookups { hits, misses, evicted_misses } = self.lookups();
+        Counters {
+            hits,
+            misses,
+            evicted_misses,
+            expired_keys: self.expired.keys,
+            expired_fields: self.expired.fields,
+            evicted_keys: self.memory.evicted_keys,
+            ..self.counters
+        }
+    }
+
+    /// The current gauges of this replica. The totals are 0.
+    pub(crate) fn gauges(&self) -> Counters {
+        Counters {
+            replica_bytes: self.store().map_or(0, Store::logical_bytes),
+            queued_bytes: self.queue.bytes() as u64,
+            inflight_entries: self.inflight.len() as u64,
+            waiting_reads: self.reads.waiting_len() as u64,
+            ..self.transaction_gauges()
+        }
     }
 
     #[inline]

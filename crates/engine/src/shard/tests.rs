@@ -339,7 +339,7 @@ impl Trio {
     }
 
     fn rounds(&self, replica: usize) -> u64 {
-        self.groups[replica - 1].status().activity.read_rounds
+        self.groups[replica - 1].counters().read_rounds
     }
 
     /// The answers to request `id` so far.

@@ -14,7 +14,6 @@ use super::machine::distributed::OpId;
 use super::raft::TICK_MS;
 use super::{Group, Machine, Origin, Ports};
 use finisher::Finisher;
-use ringfort_session::transaction_stats::PartitionStats;
 use ringfort_wire::request::Status;
 use std::collections::BTreeMap;
 use tries::Tries;
@@ -40,8 +39,6 @@ pub(super) struct Transactions {
     pub(super) pause: Option<CommitPause>,
     /// The bytes of the group's queue of writes, if it had only steps that end holds after its last addition; otherwise 0.
     pub(super) queued_step_bytes: usize,
-    /// What this replica has counted as a leader.
-    pub(super) counts: PartitionStats,
 }
 
 /// Routes the outcomes of an entry's operations to their recipients.

@@ -68,7 +68,7 @@ impl Group {
             ports.reply(s.origin, Status::Busy);
             return;
         }
-        self.activity.writes += 1;
+        self.counters.writes += 1;
         self.push(
             s.origin,
             &Op { kind, database: 0, session: s.session, seq: s.seq, acked: s.acked, body: s.body },
@@ -391,7 +391,7 @@ impl Group {
         let commits = if let Machine::Partition(m) = &mut self.machine { m.take_new_commits() } else { 0 };
         // Only the proposer counts commits, evictions, expiries and lookups, so that each is counted once per cluster.
         if is_own {
-            self.transactions.counts.commits += commits;
+            self.counters.transaction_commits += commits;
             self.memory.evicted_keys += self.machine.evicted_keys() - evicted_before;
             self.expired.add_change(expired_before, ExpiredCounts::of(self.store()));
         } else {

@@ -24,7 +24,6 @@ pub mod shared;
 pub mod shell;
 mod splits;
 pub mod status;
-pub mod totals;
 mod unreached;
 
 pub use cluster_clock::ClockStatus;

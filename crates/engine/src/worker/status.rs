@@ -5,7 +5,9 @@ use super::shared::node_report::DatabaseSize;
 use ringfort_ring::UNSHARDED_DATABASES;
 use ringfort_session::stats::Histogram;
 use ringfort_store::Store;
+use ringfort_wire::counters::DatabaseCounters;
 use ringfort_wire::request::DATABASES;
+use ringfort_wire::worker_report::Databases;
 
 /// A histogram of durations, and their sum.
 #[derive(Debug, Clone, Default)]
@@ -32,7 +34,7 @@ impl Durations {
     }
 }
 
-/// A worker's counters since it started, and its current gauges.
+/// A worker's histograms since it started, and its current gauges.
 #[derive(Debug, Clone, Default)]
 pub struct WorkerStatus {
     /// When this copy was published, µs since the machine booted; 0 until the worker runs.
@@ -43,12 +45,6 @@ pub struct WorkerStatus {
     pub follower_reads: Durations,
     /// Durations of log syncs.
     pub syncs: Durations,
-    /// Snapshots of local replicas that were started.
-    pub snapshots_written: u64,
-    /// Snapshots delivered to other nodes.
-    pub snapshots_sent: u64,
-    /// Snapshots from other nodes that were installed.
-    pub snapshots_installed: u64,
     /// Bytes of all log segments.
     pub log_bytes: u64,
     /// Number of log segments.
@@ -67,30 +63,30 @@ pub struct WorkerStatus {
     pub is_disk_slow: bool,
 }
 
-/// The sizes of those databases of a replica that a node reports separately.
-#[derive(Debug, Clone, Copy)]
-pub struct DatabaseSizes {
-    /// The number of keys in database 0, the only one on a node's port, and how many of them expire.
-    pub(super) first: [usize; 2],
-    /// The logical bytes of each database.
-    pub(super) bytes: [u64; DATABASES as usize],
-    /// The partition's unsharded database, if it has one with keys.
-    pub(super) unsharded: Option<DatabaseSize>,
-}
+/// The databases of a replica that have keys.
+#[derive(Debug, Clone)]
+pub struct DatabaseSizes(pub(super) Databases);
 
 impl DatabaseSizes {
     /// Reads the sizes of a replica's store.
     pub fn of(store: &Store) -> Self {
-        let size = |database| DatabaseSize {
-            database,
-            keys: store.lens_in(database)[0] as u64,
-            bytes: store.logical_bytes_in(database),
+        let counters = |database| {
+            let [keys, expiring_keys] = store.lens_in(database).map(|len| len as u64);
+            let bytes = store.logical_bytes_in(database);
+            (keys != 0).then_some((database, DatabaseCounters { keys, expiring_keys, bytes }))
         };
-        let bytes = std::array::from_fn(|database| store.logical_bytes_in(database as u8));
-        Self {
-            first: store.lens_in(0),
-            bytes,
-            unsharded: UNSHARDED_DATABASES.map(size).find(|size| size.keys != 0),
-        }
+        Self((0..DATABASES).filter_map(counters).collect())
+    }
+
+    /// Database 0, the only one on a node's port.
+    pub(super) fn first(&self) -> Option<DatabaseCounters> {
+        self.0.first().filter(|(database, _)| *database == 0).map(|(_, counters)| *counters)
+    }
+
+    /// The partition's unsharded database, if it has one with keys.
+    pub(super) fn unsharded(&self) -> Option<DatabaseSize> {
+        let (database, counters) =
+            self.0.iter().find(|(database, _)| UNSHARDED_DATABASES.contains(database))?;
+        Some(DatabaseSize { database: *database, keys: counters.keys, bytes: counters.bytes })
     }
 }

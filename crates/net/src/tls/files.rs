@@ -2,7 +2,7 @@
 
 use super::pem;
 use core::convert::Infallible;
-use ringfort_session::metrics::{Exposition, Kind};
+use ringfort_session::metrics::Exposition;
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -90,12 +90,9 @@ struct Current {
 
 /// Writes the metric that says when the certificate in use expires. `tls` is `None` for a process without TLS.
 pub fn write_metrics(tls: Option<&Tls>, out: &mut Exposition) {
-    out.single(
-        "ringfort_tls_certificate_expiry_timestamp_seconds",
-        Kind::Gauge,
-        "When the certificate that TLS clients get expires, in Unix time; 0 without TLS.",
-        tls.map_or(0, |tls| tls.current.read().unwrap_or_else(PoisonError::into_inner).expiry_s),
-    );
+    let expiry_s = tls.map_or(0, |tls| tls.current.read().unwrap_or_else(PoisonError::into_inner).expiry_s);
+    let help = "When the certificate that TLS clients get expires, in Unix time; 0 without TLS.";
+    out.singles(&[("ringfort_tls_certificate_expiry_timestamp_seconds", &expiry_s, help)]);
 }
 
 impl Tls {

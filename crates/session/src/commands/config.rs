@@ -28,9 +28,7 @@ pub(crate) fn execute(
         "get" => get(args, host, clients, out),
         "resetstat" => {
             clients.reset_stats();
-            let port = host.facts().tcp_port;
-            clients.shown.reset(port, host.figures().unwrap_or_default().events, host.evicted_misses());
-            clients.transactions().reset(host, port);
+            clients.reset_counters(host.facts().tcp_port, host.figures().unwrap_or_default().counters);
             out.ok();
         }
         "rewrite" => return Err(NO_REWRITE.to_owned()),

@@ -3,11 +3,12 @@
 use super::modules;
 use crate::Host;
 use crate::clients::{DisconnectReason, WorkerClients};
-use crate::data_stats::DataStats;
+use crate::counters::{DataStats, PortCounters};
 use crate::stats::Snapshot;
 use core::fmt::Write as _;
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{Protocol, ReplyWriter, reply};
+use ringfort_wire::counters::{Counters, Port, Section, Table};
 use ringfort_wire::hub::Topic;
 use ringfort_wire::request::DATABASES;
 use ringfort_wire::{budget, settings};
@@ -40,17 +41,6 @@ pub struct ProcessInfo {
     pub usage: Usage,
     /// The key counts of this process; `None` if they are not known.
     pub keyspace: Option<Keyspace>,
-    /// Statistics of the reads that this node served as a follower; `None` for a proxy.
-    pub follower_reads: Option<FollowerReads>,
-}
-
-/// Reads that a node answered as a follower, since its start.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct FollowerReads {
-    /// Number of such reads.
-    pub count: u64,
-    /// Greatest staleness of a reply, ms.
-    pub age_ms_max: u64,
 }
 
 /// A process's memory and CPU use.
@@ -73,10 +63,6 @@ pub struct Keyspace {
     pub keys: u64,
     /// Number of keys with an expiry time.
     pub expires: u64,
-    /// Logical bytes of the keys, which `maxmemory` counts.
-    pub bytes: u64,
-    /// Keys evicted since the start.
-    pub evicted_keys: u64,
 }
 
 /// The sections in Redis's order. `keyspace` must be last, because [`PendingInfo`] appends it.
@@ -202,7 +188,7 @@ pub(super) fn data_stats(host: &dyn Host) -> DataStats {
 
 /// Resident memory of the nodes divided by the logical bytes of their replicas, and the difference of the two.
 pub(super) fn fragmentation(stats: &DataStats) -> (f64, u64) {
-    let DataStats { resident_bytes, replica_bytes, .. } = *stats;
+    let Counters { resident_bytes, replica_bytes, .. } = stats.counters;
     (
         resident_bytes as f64 / replica_bytes.max(RATIO_BYTES_MIN) as f64,
         resident_bytes.saturating_sub(replica_bytes),
@@ -315,13 +301,41 @@ impl Info<'_> {
         }
     }
 
+    fn port(&self) -> Port {
+        if self.host.my_node().is_some() { Port::Cluster } else { Port::Proxy }
+    }
+
+    /// Writes the rows of a table that belong into `section`, with `prefix` before each name.
+    fn table<T: Table>(&self, section: Section, prefix: &str, table: &T, out: &mut Lines<'_>) {
+        for (row, value) in T::ROWS.iter().zip(table.values()) {
+            if let Some((_, name)) = row.info.filter(|info| info.0 == section && row.is_shown_at(self.port()))
+            {
+                out.line(&format!("{prefix}{name}"), &value);
+            }
+        }
+    }
+
+    /// Writes the counters of the port, of its data and of each database that belong into `section`.
+    fn counters(&self, section: Section, out: &mut Lines<'_>) {
+        let (clients, data) = (self.clients.all(), self.data_stats.counters);
+        let (own, data) = match section {
+            Section::Stats => clients.counters_since_reset(self.process_info.tcp_port, data),
+            Section::Memory | Section::Replication => (PortCounters::of(clients), data),
+        };
+        self.table(section, "", &own, out);
+        self.table(section, "", &data, out);
+        for (database, counters) in self.host.databases() {
+            self.table(section, &format!("ringfort_db{database}_"), &counters, out);
+        }
+    }
+
     fn leaderless_partitions(&self) -> usize {
         let partitions = self.host.map().into_iter().flat_map(|map| map.partitions.iter());
         partitions.filter(|partition| self.host.leader_of(*partition).is_none()).count()
     }
 
     fn server(&self, out: &mut Lines<'_>) {
-        let is_node = self.host.my_node().is_some();
+        let is_node = self.port() == Port::Cluster;
         let process_info = &self.process_info;
         out.title("Server");
         out.lines(&[
@@ -402,11 +416,7 @@ impl Info<'_> {
         out.line("mem_fragmentation_bytes", &fragmented_bytes);
         out.line("mem_clients_normal", &self.clients.all().held());
         out.line("mem_allocator", &"mimalloc");
-        out.line("ringfort_data_bytes", &self.data_stats.replica_bytes);
-        out.line("ringfort_resident_bytes", &self.data_stats.resident_bytes);
-        for (database, bytes) in self.host.database_bytes() {
-            out.line(&format!("ringfort_db{database}_bytes"), &bytes);
-        }
+        self.counters(Section::Memory, out);
         for (node, used, budget) in node_budgets(self.host) {
             out.line(&format!("ringfort_memory_{node}"), &format_args!("used={used},budget={budget}"));
         }
@@ -445,12 +455,8 @@ impl Info<'_> {
         let failed_logins = self.clients.all().acl_log().failed_logins;
         out.title("Stats");
         out.lines(&[
-            ("total_connections_received", &self.counted.connections),
             ("total_commands_processed", &commands),
             ("instantaneous_ops_per_sec", &rate),
-            ("total_net_input_bytes", &self.counted.bytes_in),
-            ("total_net_output_bytes", &self.counted.bytes_out),
-            ("rejected_connections", &self.counted.rejected_connections),
             ("sync_full", &0),
             ("sync_partial_ok", &0),
             ("sync_partial_err", &0),
@@ -469,20 +475,7 @@ impl Info<'_> {
             ("acl_access_denied_key", &denied[1]),
             ("acl_access_denied_channel", &denied[2]),
         ]);
-        let (shown, port) = (&self.clients.all().shown, self.process_info.tcp_port);
-        let (events, evicted_misses) =
-            shown.since_reset(port, self.data_stats.events, self.host.evicted_misses());
-        out.lines(&[
-            ("expired_keys", &events.expired),
-            ("expired_subkeys", &events.expired_fields),
-            ("evicted_keys", &events.evicted),
-            ("keyspace_hits", &events.hits),
-            ("keyspace_misses", &events.misses),
-            ("ringfort_evicted_misses", &evicted_misses),
-        ]);
-        for (name, value) in self.clients.all().transactions().fields(self.host, port) {
-            out.line(name, &value);
-        }
+        self.counters(Section::Stats, out);
     }
 
     fn replication(&self, out: &mut Lines<'_>) {
@@ -500,16 +493,13 @@ impl Info<'_> {
             ("repl_backlog_first_byte_offset", &0),
             ("repl_backlog_histlen", &0),
         ]);
-        let accepted_writes = self.clients.all().accepted_writes();
-        let counts = accepted_writes.counts();
-        out.lines(&[
-            ("acknowledge", &accepted_writes.setting()),
-            ("leader_acknowledged_writes", &counts.accepted),
-            ("leader_acknowledged_unconfirmed", &counts.unconfirmed),
-            ("leader_acknowledged_lost", &counts.lost),
-        ]);
-        if let Some(reads) = self.process_info.follower_reads {
-            out.lines(&[("follower_reads", &reads.count), ("follower_read_age_ms_max", &reads.age_ms_max)]);
+        out.line("acknowledge", &self.clients.all().accepted_writes().setting());
+        self.counters(Section::Replication, out);
+        if self.port() == Port::Cluster {
+            out.line(
+                "follower_read_age_ms_max",
+                &self.data_stats.counters.follower_age_us_max.div_ceil(1000),
+            );
         }
     }
 

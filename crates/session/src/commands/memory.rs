@@ -4,7 +4,7 @@ use super::info;
 use crate::Host;
 use crate::clients::Clients;
 use crate::connection::text;
-use crate::data_stats::DataStats;
+use crate::counters::DataStats;
 use ringfort_resp::{CommandSpec, ReplyWriter};
 use ringfort_wire::functions::Library;
 

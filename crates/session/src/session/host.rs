@@ -2,6 +2,7 @@
 
 use crate::ProcessInfo;
 use ringfort_ring::{NodeId, PartitionId};
+use ringfort_wire::counters::DatabaseCounters;
 use ringfort_wire::{ClusterMap, settings};
 
 /// The subcommands of RINGFORT that the host answers with JSON.
@@ -38,7 +39,7 @@ pub trait Host {
     /// Returns the process info that INFO shows.
     fn facts(&self) -> ProcessInfo;
     /// Returns the data stats that INFO shows; `None` if they are not known.
-    fn figures(&self) -> Option<crate::data_stats::DataStats> {
+    fn figures(&self) -> Option<crate::counters::DataStats> {
         None
     }
     /// Returns the last known counts of the keys behind this process's port; `None` if some have never been known.
@@ -54,21 +55,13 @@ pub trait Host {
     fn partition_bytes(&self) -> Vec<Option<u64>> {
         Vec::new()
     }
-    /// Returns the bytes of each database that has keys behind this process's port.
-    fn database_bytes(&self) -> std::collections::BTreeMap<u8, u64> {
+    /// Returns the counters of each database that has keys behind this process's port.
+    fn databases(&self) -> std::collections::BTreeMap<u8, DatabaseCounters> {
         Default::default()
-    }
-    /// Returns how many of the misses behind this process's port were of recently evicted keys.
-    fn evicted_misses(&self) -> u64 {
-        0
     }
     /// Returns the number of scripts and their size in bytes, for the partition that has the most.
     fn scripts(&self) -> [u64; 2] {
         [0; 2]
-    }
-    /// Returns the transactions of the partitions behind this process's port. A proxy knows only the gauges.
-    fn transactions(&self) -> crate::transaction_stats::PartitionStats {
-        crate::transaction_stats::PartitionStats::default()
     }
     /// Returns the JSON reply to a RINGFORT query.
     ///

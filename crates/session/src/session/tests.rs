@@ -54,8 +54,7 @@ impl Host for Fake {
         ProcessInfo {
             run_id: "r".repeat(40),
             tcp_port: 6379,
-            keyspace: self.me.as_ref().map(|_| Keyspace { keys: 5, expires: 1, ..Keyspace::default() }),
-            follower_reads: None,
+            keyspace: self.me.as_ref().map(|_| Keyspace { keys: 5, expires: 1 }),
             ..ProcessInfo::default()
         }
     }

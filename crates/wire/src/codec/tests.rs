@@ -170,24 +170,3 @@ fn messages_of_feeds_keep_their_bytes() {
         assert_eq!((Answer::decode_all(&reply), &reply), (Ok(vec![answer]), &bytes(fields)));
     }
 }
-
-#[test]
-fn the_report_of_level_10_keeps_its_bytes() {
-    use crate::worker_stats::{KeyEvents, WorkerReport, WorkerStats};
-    let events = KeyEvents { hits: 2, misses: 3, expired: 4, evicted: 5, expired_fields: 16 };
-    let led_bytes = vec![(PartitionId(3), 9)];
-    let report = WorkerReport {
-        stats: WorkerStats { run: 1, events, resident_bytes: 6, replica_bytes: 7, led_bytes },
-        scripts: 10,
-        script_bytes: 11,
-        held_slots: 12,
-        waiting_writes: 13,
-        decisions: 14,
-        evicted_misses: 15,
-        key_counts: vec![(PartitionId(0), vec![]), (PartitionId(3), vec![(0, [8, 0, 90]), (31, [6, 2, 0])])],
-    };
-    let body = "1/8 2/8 3/8 4/8 5/8 6/8 7/8  3/2 9/8 \
-        65533/2 10/8 65534/2 11/8 65530/2 12/8 65531/2 13/8 65532/2 14/8 65529/2 15/8 \
-        65528/2 1/8 65528/2 4/8 65400/2 8/8 65300/2 90/8 65462/2 6/8 65463/2 2/8  65535/2 16/8";
-    pin(report, WorkerReport::encode, WorkerReport::decode, 18, body);
-}

@@ -77,8 +77,10 @@ frame_kinds! {
     /// A node's report for the status page: the JSON of RINGFORT NODE and a JSON object of its activity, each after its
     /// length (4 bytes). An empty body asks for it.
     PageReport = 18 on Control,
-    /// A worker's memory use and counters ([`crate::worker_stats`]), sent to proxies.
+    /// A worker's report in the form of [level 10](crate::worker_report::level10).
     WorkerStats = 18,
+    /// A worker's counters and sizes ([`crate::worker_report`]), sent to proxies from level 11 on.
+    WorkerReport = 19,
     /// Requests the cluster map if it is newer than an epoch (8 bytes). The node may wait for such a map for the given
     /// number of milliseconds (4 bytes, at most [`MAP_WAIT_MS_MAX`]). One more byte says that the answer may be an
     /// [update](crate::ClusterMap::to_update) of the last map on this link.

@@ -12,7 +12,7 @@ use ringfort_cluster::meta::plan::{ObservedCluster, ObservedGroup, Wanted, plan_
 use ringfort_engine::clock::{ClusterTime, Trust};
 use ringfort_engine::shard::membership::Membership;
 use ringfort_engine::shard::scripts::{LongScript, ScriptStatus};
-use ringfort_engine::shard::{Activity, FollowerStatus, GroupStatus};
+use ringfort_engine::shard::{FollowerStatus, GroupStatus};
 use ringfort_engine::worker::shared::{NodeState, ReplicaStatuses};
 use ringfort_engine::worker::status::{DatabaseSizes, WorkerStatus};
 use ringfort_engine::worker::{ClockStatus, Shared, SlowReason, View, WorkerHealth};
@@ -285,7 +285,6 @@ fn group(id: GroupId, leader: Option<&NodeId>, follower: &NodeId) -> GroupStatus
         limit: MemoryLimit::default(),
         evicted_keys: 1,
         followers: vec![FollowerStatus { node: follower.clone(), behind: 1, in_sync: true }],
-        activity: Activity::default(),
         membership: Membership { epoch: 1, voters: vec![1], outgoing: vec![2], learners: vec![3] },
     }
 }

@@ -58,7 +58,7 @@ impl Group {
             && !answer.may_have_accepted(machine.store().slot_at(read.spot));
         let is_current = is_current && machine.seal().is_none();
         let is_answered = is_current && !self.is_busy() && self.read_at_once(read, now_ms, reply, executed);
-        self.activity.follower_reads += u64::from(is_answered);
+        self.counters.follower_reads += u64::from(is_answered);
         is_answered
     }
 }

@@ -58,7 +58,7 @@ impl Group {
     pub(crate) fn finish_part(&mut self, term: u64, after: Now) -> bool {
         let is_leader_in_term = self.raft.is_leader() && self.raft.term() == term;
         let is_covered = is_leader_in_term && self.lease.covers(term, after.boot_us);
-        self.activity.lease_reads += u64::from(is_covered);
+        self.counters.lease_reads += u64::from(is_covered);
         is_covered
     }
 }

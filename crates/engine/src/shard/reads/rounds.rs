@@ -156,7 +156,7 @@ impl Group {
             && self.lease.covers_node(now.boot_us)
             && let Some(round) = self.reads.issue(now.boot_us)
         {
-            self.activity.read_rounds += 1;
+            self.counters.read_rounds += 1;
             self.raft.read_index(round);
         }
     }
@@ -168,7 +168,7 @@ impl Group {
             && let Some(node) = self.node_of(leader)
         {
             ports.send(self.id, self.incarnation, node, &self.raft.request_read_index(leader, round));
-            self.activity.read_rounds += 1;
+            self.counters.read_rounds += 1;
         }
     }
 }

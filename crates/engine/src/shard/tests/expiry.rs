@@ -80,8 +80,8 @@ impl Trio {
     }
 
     fn expired(&self) -> u64 {
-        let events = self.groups[0].counts().1;
-        events.expired + events.expired_fields
+        let counters = self.groups[0].counters();
+        counters.expired_keys + counters.expired_fields
     }
 }
 

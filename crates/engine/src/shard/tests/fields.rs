@@ -61,7 +61,7 @@ fn fields_go_without_being_read() {
         trio.groups[0].expire(trio.now);
         trio.settle();
         trio.tick(2 * HEARTBEAT_TICKS);
-        assert_eq!(trio.groups[0].counts().1.expired_fields, fields);
+        assert_eq!(trio.groups[0].counters().expired_fields, fields);
         assert!(trio.groups.iter().all(|g| g.status().keys == keys && g.digest() == trio.groups[0].digest()));
     }
 }

@@ -18,12 +18,8 @@ fn a_follower_answers_with_what_was_acknowledged_before_its_round() {
         assert!((1..=100).all(|id| trio.answers(id) == [expected.as_str()]), "{:?}", trio.answers(1));
         assert_eq!(trio.rounds(2) - before, 1, "all share one round");
     }
-    assert_eq!(trio.groups[1].status().activity.follower_reads, 2000);
-    assert_eq!(
-        trio.groups[1].status().activity.follower_age_us_max,
-        0,
-        "none was answered from an earlier round"
-    );
+    assert_eq!(trio.groups[1].counters().follower_reads, 2000);
+    assert_eq!(trio.groups[1].counters().follower_age_us_max, 0, "none was answered from an earlier round");
     trio.read(2, 101, b"k");
     assert!(trio.answers(101)[0].starts_with("NotLeader"), "who did not say READONLY is sent to the leader");
 }

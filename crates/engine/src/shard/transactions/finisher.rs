@@ -163,7 +163,7 @@ impl Group {
                 finisher.holders.entry(id).and_modify(|next| *next = retry);
                 // After "committed" the home delivers the writes.
                 if answer == Some(StepAnswer::Aborted) && self.raft.is_leader() {
-                    self.transactions.counts.finisher_aborts += 1;
+                    self.counters.finisher_aborts += 1;
                     self.push_step(&Step::Release { id, number: ALL_HOLDS });
                 }
             }
@@ -174,7 +174,7 @@ impl Group {
                     return;
                 };
                 if answer == Some(StepAnswer::Done) {
-                    self.transactions.counts.finisher_deliveries += u64::from(missing.remove(&to).is_some());
+                    self.counters.finisher_deliveries += u64::from(missing.remove(&to).is_some());
                 } else {
                     missing.entry(to).and_modify(|next| *next = retry);
                 }

@@ -2,7 +2,7 @@
 
 use crate::shard::{Group, Machine};
 use ringfort_ring::PartitionId;
-use ringfort_session::transaction_stats::PartitionStats;
+use ringfort_wire::counters::Counters;
 use ringfort_wire::distributed::HoldName;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -23,22 +23,16 @@ pub struct StuckSlots {
 }
 
 impl Group {
-    /// What this replica has counted as a leader. The gauges are 0.
-    pub(crate) fn transaction_counts(&self) -> PartitionStats {
-        self.transactions.counts
-    }
-
-    /// The gauges of the partition if this replica leads it, so that each partition is counted once. The counters are 0.
-    pub(crate) fn transaction_gauges(&self) -> PartitionStats {
+    /// The gauges of the partition's transactions if this replica leads it, so that each partition is counted once.
+    pub(in crate::shard) fn transaction_gauges(&self) -> Counters {
         match &self.machine {
-            Machine::Partition(machine) if self.raft.is_leader() => {
-                let queues = machine.queues();
-                let held_slots = count_slots(queues.granted().map(|(_, _, names)| names));
-                let gauges = [held_slots, queues.waiting_len(), machine.decisions().count()];
-                let [held_slots, waiting_writes, decisions] = gauges.map(|gauge| gauge as u64);
-                PartitionStats { held_slots, waiting_writes, decisions, ..PartitionStats::default() }
-            }
-            _ => PartitionStats::default(),
+            Machine::Partition(machine) if self.raft.is_leader() => Counters {
+                held_slots: count_slots(machine.queues().granted().map(|(_, _, names)| names)) as u64,
+                waiting_writes: machine.queues().waiting_len() as u64,
+                decisions: machine.decisions().count() as u64,
+                ..Counters::default()
+            },
+            _ => Counters::default(),
         }
     }
 

@@ -109,7 +109,7 @@ impl Core {
     /// Records the duration of a log sync, µs.
     #[inline]
     pub(crate) fn sync_took(&mut self, us: u64) {
-        self.cx.counters.syncs.record(us);
+        self.cx.status.syncs.record(us);
     }
 
     /// Submits a cluster map change. [`Self::take_meta_answers`] returns its answer under `number`.

@@ -142,7 +142,7 @@ pub struct DatabaseSize {
 /// The transactions over several slots of the partitions that one node leads, or their sums over several nodes.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[expect(missing_docs, reason = "most fields repeat those of `PartitionStats`")]
+#[expect(missing_docs, reason = "most fields repeat those of `Counters`")]
 pub struct Transactions {
     pub held_slots: u64,
     pub waiting_writes: u64,
@@ -250,20 +250,20 @@ impl ReplicaReport {
             evicted_keys: status.evicted_keys,
             scripts: scripts.kept[0],
             running_script: scripts.running,
-            database: shared.databases(status.id).and_then(|sizes| sizes.unsharded),
+            database: shared.databases(status.id).and_then(|sizes| sizes.unsharded()),
         }
     }
 }
 
 impl Transactions {
     fn of(shared: &Shared) -> Self {
-        let stats = shared.totals(None).transactions;
+        let stats = shared.totals(None);
         let replicas = || shared.published.iter().map(|it| it.replicas.lock());
         Self {
             held_slots: stats.held_slots,
             waiting_writes: stats.waiting_writes,
             decisions: stats.decisions,
-            commits: stats.commits,
+            commits: stats.transaction_commits,
             finisher_aborts: stats.finisher_aborts,
             finisher_deliveries: stats.finisher_deliveries,
             stuck: replicas().flat_map(|it| it.stuck_slots.clone()).collect(),

@@ -4,10 +4,10 @@ use super::Shared;
 use crate::shard::scripts::ScriptStatus;
 use crate::shard::{GroupStatus, ProxyScript, StuckSlots};
 use crate::worker::status::{DatabaseSizes, WorkerStatus};
-use crate::worker::totals::Totals;
 use crate::worker::worker_of;
 use parking_lot::Mutex;
 use ringfort_wire::GroupId;
+use ringfort_wire::counters::{Counters, DatabaseCounters, Table as _};
 use ringfort_wire::leads::LeaderTerm;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -17,8 +17,8 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 pub(in crate::worker) struct Published {
     pub(super) replicas: Mutex<ReplicaStatuses>,
     status: Mutex<WorkerStatus>,
-    /// The counters of the worker's replicas.
-    pub(in crate::worker) totals: Mutex<Totals>,
+    /// The counters of the worker and its replicas.
+    pub(in crate::worker) totals: Mutex<Counters>,
     /// For each replica: the group, its applied index, and the digest at that index.
     pub(super) digests: Mutex<Vec<(GroupId, u64, u64)>>,
     /// The share of a CPU that the worker used in the last minute.
@@ -74,7 +74,7 @@ impl Shared {
     }
 
     pub(super) fn databases(&self, group: GroupId) -> Option<DatabaseSizes> {
-        self.published_by(worker_of(group, self.workers)).replicas.lock().databases.get(&group).copied()
+        self.published_by(worker_of(group, self.workers)).replicas.lock().databases.get(&group).cloned()
     }
 
     pub(super) fn scripts(&self, group: GroupId) -> ScriptStatus {
@@ -82,9 +82,9 @@ impl Shared {
         replicas.scripts.get(&group).cloned().unwrap_or_default()
     }
 
-    /// The counters of one worker's replicas, or of all workers' if `worker` is `None`.
-    pub fn totals(&self, worker: Option<u16>) -> Totals {
-        let mut sum = Totals::default();
+    /// The counters of one worker, or of all if `worker` is `None`.
+    pub fn totals(&self, worker: Option<u16>) -> Counters {
+        let mut sum = Counters::default();
         for (number, published) in (0..).zip(&self.published) {
             if worker.is_none_or(|worker| worker == number) {
                 sum.add(&published.totals.lock());
@@ -103,15 +103,16 @@ impl Shared {
         self.published_by(worker).busy_percent.store(percent, Ordering::Relaxed);
     }
 
-    /// The bytes of each database that has keys in the partitions which this node leads.
-    pub fn database_bytes(&self) -> BTreeMap<u8, u64> {
-        let mut sums = BTreeMap::new();
+    /// The counters of each database that has keys in the partitions which this node leads.
+    pub fn led_databases(&self) -> BTreeMap<u8, DatabaseCounters> {
+        let mut sums = BTreeMap::<u8, DatabaseCounters>::new();
         for replicas in self.published.iter().map(|it| it.replicas.lock()) {
             let led = replicas.groups.iter().filter(|status| status.is_leader);
             for sizes in led.filter_map(|status| replicas.databases.get(&status.id)) {
-                for (database, bytes) in (0..).zip(sizes.bytes).filter(|(_, bytes)| *bytes != 0) {
-                    *sums.entry(database).or_default() += bytes;
-                }
+                sizes
+                    .0
+                    .iter()
+                    .for_each(|(database, counters)| sums.entry(*database).or_default().add(counters));
             }
         }
         sums

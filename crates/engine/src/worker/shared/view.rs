@@ -5,9 +5,9 @@ use super::node_report::NodeReport;
 use crate::worker::worker_of;
 use ringfort_cluster::meta::form::NOT_FORMED;
 use ringfort_ring::{NodeId, PartitionId, Slot};
-use ringfort_session::data_stats::DataStats;
-use ringfort_session::transaction_stats::PartitionStats;
-use ringfort_session::{FollowerReads, Host, Keyspace, ProcessInfo, RingfortQuery, map_json};
+use ringfort_session::counters::DataStats;
+use ringfort_session::{Host, Keyspace, ProcessInfo, RingfortQuery, map_json};
+use ringfort_wire::counters::{Counters, DatabaseCounters};
 use ringfort_wire::{ClusterMap, GroupId};
 use serde_json::json;
 use std::sync::Arc;
@@ -142,8 +142,7 @@ impl Host for View {
         statuses.retain(|status| self.serves(status.id));
         let worker_port = self.lone_worker().and_then(|worker| self.shared.worker_ports?.port(worker, false));
         let led = || statuses.iter().filter(|s| s.is_leader || self.has_leaderless(s.id));
-        let lens = || led().filter_map(|s| self.shared.databases(s.id)).map(|sizes| sizes.first);
-        let totals = self.shared.totals(self.lone_worker());
+        let first = || led().filter_map(|s| self.shared.databases(s.id)?.first());
         ProcessInfo {
             run_id: format!("{:040x}", self.shared.run_id),
             process_id: std::process::id(),
@@ -152,14 +151,8 @@ impl Host for View {
             clients_max: self.shared.clients_max,
             usage: *self.shared.usage.lock(),
             keyspace: (self.map.is_some() && !self.shared.leaders.is_any_loading()).then(|| Keyspace {
-                keys: lens().map(|[keys, _]| keys as u64).sum(),
-                expires: lens().map(|[_, expires]| expires as u64).sum(),
-                bytes: led().map(|s| s.bytes).sum(),
-                evicted_keys: totals.events.evicted,
-            }),
-            follower_reads: Some(FollowerReads {
-                count: totals.follower_reads,
-                age_ms_max: totals.follower_age_us_max.div_ceil(1000),
+                keys: first().map(|counters| counters.keys).sum(),
+                expires: first().map(|counters| counters.expiring_keys).sum(),
             }),
         }
     }
@@ -170,12 +163,15 @@ impl Host for View {
             |id, is_leader| is_leader && id != GroupId::META && self.serves(id) || self.has_leaderless(id);
         let led = || statuses.iter().filter(|s| is_led(s.id, s.is_leader));
         Some(DataStats {
-            events: totals.events,
+            // Even a worker's own port shows the memory of the whole node.
+            counters: Counters {
+                resident_bytes: self.shared.usage.lock().rss_bytes,
+                replica_bytes: statuses.iter().map(|s| s.bytes).sum(),
+                ..totals
+            },
             partitions: led().count() as u64,
             used_bytes: led().map(|s| s.bytes).sum(),
             peak_bytes: totals.led_bytes_max,
-            resident_bytes: self.shared.usage.lock().rss_bytes,
-            replica_bytes: statuses.iter().map(|s| s.bytes).sum(),
         })
     }
 
@@ -187,20 +183,12 @@ impl Host for View {
         self.map.as_ref().map_or_else(Vec::new, |map| self.shared.leaders.sizes(map.splits()))
     }
 
-    fn database_bytes(&self) -> std::collections::BTreeMap<u8, u64> {
-        self.shared.database_bytes()
-    }
-
-    fn evicted_misses(&self) -> u64 {
-        self.shared.totals(self.lone_worker()).evicted_misses
+    fn databases(&self) -> std::collections::BTreeMap<u8, DatabaseCounters> {
+        self.shared.led_databases()
     }
 
     fn scripts(&self) -> [u64; 2] {
         self.shared.statuses().iter().map(|s| self.shared.scripts(s.id).kept).max().unwrap_or_default()
-    }
-
-    fn transactions(&self) -> PartitionStats {
-        self.shared.totals(self.lone_worker()).transactions
     }
 
     fn ringfort(&self, query: RingfortQuery) -> Result<String, String> {

@@ -237,7 +237,7 @@ impl Commands {
                 let age_us = group.finish_read(read, bytes, after, &mut cx.ports);
                 rounds.long_work_mut().enqueue(group);
                 if let Some(age_us) = age_us {
-                    cx.counters.follower_reads.record(age_us);
+                    cx.status.follower_reads.record(age_us);
                 }
                 // A read that the lease no longer covers now waits for a ReadIndex round.
                 if group.has_reads_to_serve(after) {

@@ -17,6 +17,7 @@ use groups::Groups;
 use jobs::Job;
 use ringfort_ring::NodeId;
 use ringfort_session::clients::WorkerClients;
+use ringfort_wire::counters::Counters;
 use ringfort_wire::{ClusterMap, GroupId};
 use run_queue::RunQueue;
 use std::sync::Arc;
@@ -39,8 +40,10 @@ pub(super) struct Context {
     pub(super) clients: WorkerClients,
     /// Blocking work that the shell has not taken yet.
     pub(super) jobs: Vec<Job>,
-    /// The counters and histograms of the worker's status. Its gauges are not set.
-    pub(super) counters: WorkerStatus,
+    /// The totals that belong to no replica.
+    pub(super) counters: Counters,
+    /// The histograms of the worker's status. Its gauges are not set.
+    pub(super) status: WorkerStatus,
 }
 
 impl Context {
@@ -59,7 +62,8 @@ impl Context {
             ports,
             clients: shared.clients.worker(usize::from(options.worker)),
             jobs: Vec::new(),
-            counters: WorkerStatus::default(),
+            counters: Counters::default(),
+            status: WorkerStatus::default(),
             options,
             shared,
         }

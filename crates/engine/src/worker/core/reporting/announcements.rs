@@ -1,5 +1,5 @@
 //! Announcements: what a worker sends unasked. It sends the partitions that it [leads](ringfort_wire::leads) to every
-//! node and proxy, and its [worker stats](ringfort_wire::worker_stats) to proxies.
+//! node and proxy, and its [report](ringfort_wire::worker_report) to proxies.
 //!
 //! Nodes also get the [use](super::usage) of those partitions.
 //!
@@ -13,19 +13,18 @@ use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
 use crate::worker::core::Context;
 use crate::worker::leaders::slowness;
-use crate::worker::totals::Totals;
+use crate::worker::status::DatabaseSizes;
 use ringfort_resp::level;
-use ringfort_session::transaction_stats::PartitionStats;
+use ringfort_wire::counters::{Counters, Table as _};
 use ringfort_wire::leads::{LeaderTerm, Leads};
-use ringfort_wire::request::DATABASES;
-use ringfort_wire::worker_stats::{WorkerReport, WorkerStats};
+use ringfort_wire::worker_report::{WorkerReport, level10, sent_part};
 
 /// Time after which the announcement is repeated along with the next heartbeats, µs.
 const REPEAT_US: u64 = 450_000;
-/// Resident memory is rounded up to this step. Otherwise the stats would change every second.
+/// Resident memory is rounded up to this step. Otherwise the report would change every second.
 const RESIDENT_STEP_BYTES: u64 = 1 << 20;
 
-/// The last announcement and worker stats, and who has yet to receive them.
+/// The last announcement and report, and who has yet to receive them.
 #[derive(Debug, Default)]
 pub(crate) struct Announcements {
     /// The announced term, indexed by group; 0 if none.
@@ -35,11 +34,11 @@ pub(crate) struct Announcements {
     announced_us: u64,
     /// Whether the next turn must announce.
     is_due: bool,
-    /// Proxy links that lack the latest announcement or worker stats.
+    /// Proxy links that lack the latest announcement or report.
     stale_links: Vec<u64>,
     report: WorkerReport,
     /// The counters of replicas that have been removed.
-    past: Totals,
+    past: Counters,
     finisher_log: FinisherLog,
     usage: UsageMeter,
 }
@@ -47,12 +46,12 @@ pub(crate) struct Announcements {
 impl Announcements {
     /// Keeps the counters of a replica that ends.
     pub(crate) fn keep_counters(&mut self, group: &Group) {
-        self.past.add(&Totals::of(group));
+        self.past.add(&group.counters());
     }
 
     /// Forgets the sizes of partitions that have split, which a proxy would take for those of children.
     pub(crate) fn forget_sizes(&mut self) {
-        self.report.stats.led_bytes.clear();
+        self.report.led_bytes.clear();
     }
 
     /// Schedules an announcement if a replica has gained or lost leadership.
@@ -143,18 +142,23 @@ impl Announcements {
         }
     }
 
-    /// Sends the announcement and worker stats to the proxies that lack them. A link without room gets only the latest,
+    /// Sends the announcement and report to the proxies that lack them. A link without room gets only the latest,
     /// later.
     #[cold]
     fn send_to_proxies(&mut self, cx: &mut Context) {
         let limits = &cx.options.limits;
+        let encode = if cx.shared.level() >= level::NUMBERED_COUNTERS {
+            WorkerReport::encode
+        } else {
+            level10::encode
+        };
         self.stale_links.retain(|&id| {
             let Some(link) = cx.ports.links.get_mut(id) else { return false };
             let has_room = link.replies.room(limits) != 0;
             if has_room {
                 link.replies.put_frames(|out| {
                     out.extend_from_slice(&self.frame);
-                    self.report.encode(out);
+                    encode(&self.report, out);
                 });
                 cx.ports.touched_links.push(id);
             }
@@ -162,53 +166,29 @@ impl Announcements {
         });
     }
 
-    /// Sums the replicas' sizes and counters, publishes them to the node, and updates the worker stats for proxies.
+    /// Sums the replicas' sizes and counters, publishes them to the node, and updates the report for proxies.
     pub(super) fn publish_totals(&mut self, cx: &Context) {
-        let (mut totals, mut replica_bytes, mut led_bytes) = (self.past, 0, Vec::new());
+        let (mut totals, mut led_bytes, mut databases) = (self.past, Vec::new(), Vec::new());
+        totals.add(&cx.counters);
         for group in cx.groups.iter() {
             let (Some(partition), Some(store)) = (group.id().partition(), group.store()) else { continue };
-            totals.add(&Totals::of(group));
-            totals.transactions.add(group.transaction_gauges());
-            replica_bytes += store.logical_bytes();
+            totals.add(&group.counters());
+            totals.add(&group.gauges());
             led_bytes.extend(group.raft().is_leader().then(|| (partition, store.logical_bytes())));
+            databases.extend(announced_term(group).map(|_| (partition, DatabaseSizes::of(store).0)));
         }
-        totals.led_bytes_max = totals.led_bytes_max.max(led_bytes.iter().map(|(_, bytes)| bytes).sum());
-        self.past.led_bytes_max = totals.led_bytes_max;
-        // A replica's counts fall when it undoes a run of several turns, and Prometheus would take that for a restart.
-        totals.events = totals.events.zip(self.report.stats.events, u64::max);
-        totals.evicted_misses = totals.evicted_misses.max(self.report.evicted_misses);
-        *cx.shared.published_by(cx.options.worker).totals.lock() = totals;
-        self.finisher_log.follow(&totals.transactions, cx.time.ticks() * TICK_MS);
+        totals.led_bytes_max = led_bytes.iter().map(|(_, bytes)| bytes).sum();
         let resident_bytes = cx.shared.usage.lock().rss_bytes.next_multiple_of(RESIDENT_STEP_BYTES);
+        totals.resident_bytes = resident_bytes / u64::from(cx.shared.workers.max(1));
         let scripts = cx.groups.iter().filter_map(|group| Some(group.script_status()?.kept)).max();
-        let [scripts, script_bytes] = scripts.unwrap_or_default();
-        let stats = WorkerStats {
-            run: cx.shared.run_id as u64,
-            events: totals.events,
-            resident_bytes: resident_bytes / u64::from(cx.shared.workers.max(1)),
-            replica_bytes,
-            led_bytes,
-        };
-        let PartitionStats { held_slots, waiting_writes, decisions, .. } = totals.transactions;
-        let led = cx.groups.iter().filter(|group| announced_term(group).is_some());
-        let key_counts = led.filter_map(|group| {
-            let store = group.store()?;
-            let counts = (0..DATABASES).filter_map(|database| {
-                let [keys, expires] = store.lens_in(database).map(|len| len as u64);
-                (keys != 0).then(|| (database, [keys, expires, store.logical_bytes_in(database)]))
-            });
-            Some((group.id().partition()?, counts.collect()))
-        });
-        let report = WorkerReport {
-            key_counts: key_counts.collect(),
-            stats,
-            evicted_misses: totals.evicted_misses,
-            scripts,
-            script_bytes,
-            held_slots,
-            waiting_writes,
-            decisions,
-        };
+        [totals.scripts, totals.script_bytes] = scripts.unwrap_or_default();
+        let published = &cx.shared.published_by(cx.options.worker).totals;
+        // A replica's counts fall when it undoes a run of several turns. This also keeps the peak in `led_bytes_max`.
+        let totals = totals.not_below(&published.lock());
+        *published.lock() = totals;
+        self.finisher_log.follow(&totals, cx.time.ticks() * TICK_MS);
+        let run = cx.shared.run_id as u64;
+        let report = WorkerReport { run, counters: sent_part(totals), led_bytes, databases };
         if report != self.report {
             self.report = report;
             self.stale_links = cx.ports.links.keys();

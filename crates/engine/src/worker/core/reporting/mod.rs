@@ -94,7 +94,7 @@ impl Reporting {
     }
 }
 
-/// Publishes the worker's gauges and counters to the node.
+/// Publishes the worker's gauges and histograms to the node.
 pub(super) fn publish_status(cx: &Context, storage: &Storage, now: Now) {
     let log = storage.log();
     let links = &cx.ports.links;
@@ -108,7 +108,7 @@ pub(super) fn publish_status(cx: &Context, storage: &Storage, now: Now) {
         link_requests: links.values().map(|link| link.unanswered as u64).sum(),
         is_disk_full: storage.is_disk_full(),
         is_disk_slow: storage.is_disk_slow(),
-        ..cx.counters.clone()
+        ..cx.status.clone()
     };
     cx.shared.publish_worker(cx.options.worker, status);
 }

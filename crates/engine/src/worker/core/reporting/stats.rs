@@ -44,7 +44,7 @@ pub(crate) fn count_changes(cx: &Context, driven: &[u16]) {
 pub(crate) fn record_commit_times(cx: &mut Context, driven: &[u16], now: Now) {
     for &id in driven {
         for proposed_us in cx.groups.get_mut(id).into_iter().flat_map(Group::take_proposed) {
-            cx.counters.commits.record(now.boot_us.saturating_sub(proposed_us));
+            cx.status.commits.record(now.boot_us.saturating_sub(proposed_us));
         }
     }
 }

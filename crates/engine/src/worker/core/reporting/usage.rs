@@ -43,8 +43,8 @@ impl UsageMeter {
         if now.boot_us >= self.sampled_us + SAMPLE_US {
             let elapsed_us = now.boot_us - std::mem::replace(&mut self.sampled_us, now.boot_us);
             let sample = |(group, _): (&Group, u64)| {
-                let (activity, events) = group.counts();
-                let commands = activity.writes + events.hits + events.misses;
+                let counters = group.counters();
+                let commands = counters.writes + counters.hits + counters.misses;
                 let before = self.commands.get(&group.id().0).map_or(commands, |(before, _)| *before);
                 let rate = commands.saturating_sub(before).saturating_mul(1_000_000) / elapsed_us;
                 (group.id().0, (commands, u32::try_from(rate).unwrap_or(u32::MAX)))

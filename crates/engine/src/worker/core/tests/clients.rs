@@ -3,7 +3,7 @@
 use super::*;
 use ringfort_session::clients::Address;
 use ringfort_testing::slot_of;
-use ringfort_wire::worker_stats::KeyEvents;
+use ringfort_wire::counters::{Counters, Table as _};
 
 impl Cluster {
     fn serving() -> Self {
@@ -75,16 +75,19 @@ fn an_event_is_counted_once_in_the_cluster_and_outlives_its_replica() {
         cluster.call(leader, lines);
     }
     cluster.run(200_000, |_| false);
-    let mut events = KeyEvents::default();
+    let mut sum = Counters::default();
     for node in &mut cluster.nodes {
         node.reporting.publish(&node.cx);
         let totals = node.cx.shared.totals(None);
-        events.add(totals.events);
+        sum.add(&totals);
         node.forget_group(group().0).unwrap();
         node.reporting.publish(&node.cx);
-        assert_eq!(node.cx.shared.totals(None), totals);
+        assert_eq!(node.cx.shared.totals(None).only(|row| row.only_grows), totals.only(|row| row.only_grows));
     }
-    assert_eq!(events, KeyEvents { hits: 5, misses: 2, expired: 1, expired_fields: 0, evicted: 0 });
+    assert_eq!(
+        [sum.hits, sum.misses, sum.expired_keys, sum.expired_fields, sum.evicted_keys],
+        [5, 2, 1, 0, 0]
+    );
 }
 
 #[test]
@@ -96,7 +99,7 @@ fn a_published_count_stays_when_a_replica_takes_it_back() {
     node.reporting.publish(&node.cx);
     node.cx.groups.get(group().0).unwrap().store().unwrap().set_lookups(ringfort_store::Lookups::default());
     node.reporting.publish(&node.cx);
-    assert_eq!(node.cx.shared.totals(None).events.misses, 1);
+    assert_eq!(node.cx.shared.totals(None).misses, 1);
 }
 
 #[test]

@@ -82,7 +82,7 @@ impl Hosted {
 
     /// The reads that the first node's replicas have answered as leaders.
     fn lease_reads(&self) -> u64 {
-        self.cluster.nodes[0].groups().map(|group| group.status().activity.lease_reads).sum()
+        self.cluster.nodes[0].groups().map(|group| group.counters().lease_reads).sum()
     }
 
     /// Connects a client whose `write` is in its lane, and has not been sent to a node yet.
