@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use ringfort_cluster::config::{Config, ConfigError, Place};
 use ringfort_cluster::meta::plan::split::{SplitRoom, auto_count, plan_split};
 use ringfort_cluster::meta::plan::{
@@ -31,7 +30,6 @@ use ringfort_toolkit::terminal::waiting::name_wait;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::LeaderPreference;
 use ringfort_wire::settings::{MAXMEMORY, MAXMEMORY_POLICY};
-use serde::Deserialize as _;
 
 use restarts::Restarts;
 pub(super) use settings::SettingsPlan;
@@ -426,8 +424,7 @@ fn refused(file: &Path, refusals: Vec<Refusal>) -> anyhow::Error {
 /// Parses a reply to `RINGFORT MAP` and fetches the status of the nodes in that map.
 pub(super) fn with_status(json: serde_json::Value) -> anyhow::Result<(ClusterMap, Status)> {
     let map = ClusterMap::from_json(json.to_string().as_bytes()).map_err(anyhow::Error::msg)?;
-    let asked = status::ClusterMap::deserialize(&json).context("the map is of another version")?;
-    let status = fetch_status_of(&asked)?;
+    let status = fetch_status_of(&json)?;
     // A proxy answers with its cached map even if every node is down.
     let is_alive = status.nodes.iter().any(|node| node.state != NodeState::Down);
     anyhow::ensure!(is_alive, "no node of cluster {} answers; {IS_IT_RUNNING}", map.name);

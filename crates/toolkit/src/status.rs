@@ -22,13 +22,15 @@ pub mod view;
 use std::time::Duration;
 
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_wire::ClusterMap;
+use serde_json::Value;
 
-use super::access::find::{Target, in_parallel, query_node, try_each_address};
+use super::access::find::{Target, address_of, in_parallel, query_node, try_each_address};
 pub use health::{Health, durability_sentence};
 pub use implied_tags::ImpliedTagStatus;
 pub use leaders::Leadership;
 pub use memory::DatabaseStatus;
-pub use merge::{ClusterMap, Moves, NodeState, NodeStatus, PartitionStatus, Status};
+pub use merge::{Moves, NodeState, NodeStatus, PartitionStatus, Status};
 use merge::{check_id, merge};
 pub use split::{SplitStatus, split_progress};
 
@@ -67,20 +69,21 @@ pub fn fetch_confirmed(target: &Target, wait_us: u64) -> anyhow::Result<Status> 
 /// # Errors
 /// No process answers.
 pub fn fetch_status(target: &Target) -> anyhow::Result<Status> {
-    fetch_status_of(&target.map(|map: &ClusterMap| map.epoch)?)
+    fetch_status_of(&target.map(|map: &Value| map["epoch"].as_u64())?)
 }
 
-/// Queries the nodes of `map` and merges their replies. A node that does not answer is reported as down.
+/// Queries the nodes in a reply to RINGFORT MAP, and merges their replies. A node that does not answer is reported as down.
 ///
 /// # Errors
 /// The map is inconsistent, or a missing leader may be on a node that this process has no access to.
-pub fn fetch_status_of(map: &ClusterMap) -> anyhow::Result<Status> {
+pub fn fetch_status_of(reply: &Value) -> anyhow::Result<Status> {
+    let map = &parse_map(reply)?;
     let answers = in_parallel(&map.nodes, |node| {
         // A host name may still resolve to an address that now belongs to another node.
-        try_each_address(node.address(), |mut client| check_id(node, query_node(&mut client)?))
+        try_each_address(address_of(node), |mut client| check_id(node, query_node(&mut client)?))
     });
     let obstacle = unreachable::obstacle(map, &answers, ringfort_client::tls::installed().is_some());
-    let mut status = merge(map, answers)?;
+    let mut status = Status { open_addresses: open_addresses(reply), ..merge(map, answers) };
     if let Some(error) = obstacle.filter(|_| status.health == Health::Down) {
         return Err(error);
     }
@@ -104,16 +107,28 @@ pub fn merge_json(
     nodes: impl Iterator<Item = anyhow::Result<impl AsRef<[u8]>>>,
 ) -> anyhow::Result<(Status, Vec<Section>)> {
     let answers = nodes.map(|json| Ok(serde_json::from_slice(json?.as_ref())?));
-    let mut status = merge(&serde_json::from_str(map)?, answers.collect())?;
+    let reply = serde_json::from_str(map)?;
+    let mut status = merge(&parse_map(&reply)?, answers.collect());
+    status.open_addresses = open_addresses(&reply);
     status.at_ms = SystemClock.now().wall_ms;
     let mut notes = view::sections(&status);
     notes.push(("upgrade", upgrade::Upgrade::of(&status).sentence().into_iter().collect()));
     Ok((status, notes))
 }
 
+/// The addresses at which other machines need no password, according to a reply to RINGFORT MAP.
+pub fn open_addresses(reply: &Value) -> Vec<String> {
+    let addresses = reply["open_addresses"].as_array().into_iter().flatten();
+    addresses.filter_map(|address| Some(address.as_str()?.to_owned())).collect()
+}
+
+fn parse_map(reply: &Value) -> anyhow::Result<ClusterMap> {
+    ClusterMap::from_json_of_any_level(reply.to_string().as_bytes()).map_err(anyhow::Error::msg)
+}
+
 /// Returns the status of a cluster with two nodes, one of which is down.
 #[cfg(test)]
 fn sample() -> Status {
     let (map, answers) = merge::tests::two_nodes_one_down();
-    merge(&map, answers).expect("the map is right")
+    merge(&map, answers)
 }

@@ -359,6 +359,14 @@ impl ClusterMap {
                     .map_err(|other| format!("cluster map: {}", other.data_message()))?;
             }
         }
+        Self::from_json_of_any_level(json)
+    }
+
+    /// Like [`Self::from_json`], for a reply to `RINGFORT MAP` that is only described, so that a later level does no harm.
+    ///
+    /// # Errors
+    /// A message that says what is wrong.
+    pub fn from_json_of_any_level(json: &[u8]) -> Result<Self, String> {
         let map = serde_json::from_slice::<Self>(json).map_err(|e| format!("cluster map: {e}"))?;
         map.check()?;
         Ok(map)

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use ringfort_ring::NodeId;
+use ringfort_wire::ClusterMap;
 
-use super::merge::{ClusterMap, NodeStatus};
+use super::merge::NodeStatus;
 
 /// Maps each host name whose lookup is slow or fails to a description of the problem.
 pub(super) type Problems = BTreeMap<String, String>;

@@ -4,7 +4,6 @@ mod leader;
 
 use std::collections::BTreeSet;
 
-use anyhow::Context as _;
 use ringfort_cluster::config::{Durability, StartKeys};
 use ringfort_cluster::meta::leaders::Succession;
 use ringfort_cluster::meta::moves::{aim_of, received};
@@ -14,12 +13,10 @@ use ringfort_engine::worker::feed_reports::FeedStatus;
 use ringfort_engine::worker::import_reports::ImportStatus;
 use ringfort_engine::worker::shared;
 use ringfort_engine::worker::shared::node_report::{LeaderAcknowledged, NodeReport, Role, Transactions};
-use ringfort_resp::level;
-use ringfort_ring::{ImpliedTags, NodeId, NodeSpec, PartitionCount, PartitionId, Seats};
-use ringfort_wire::budget;
-use ringfort_wire::following::{Fence, Following};
-use ringfort_wire::map::split::SplitState;
-use ringfort_wire::map::{DurabilityChange, LeaderPreference, MapChange, MapGroup, MapSeat, Moving, Sizing};
+use ringfort_ring::{NodeId, PartitionId, Seats};
+use ringfort_wire::following::Fence;
+use ringfort_wire::map::MapNode;
+use ringfort_wire::{ClusterMap, budget};
 use serde::{Deserialize, Serialize};
 
 use super::health::{self, Health};
@@ -30,109 +27,8 @@ use super::memory::DatabaseStatus;
 use super::recovery::{self, Recovery, Waiting};
 use super::split::SplitStatus;
 use super::trouble::LastTrouble;
+use crate::access::find::address_of;
 use leader::{Leader, is_in_sync};
-
-/// Reply of `RINGFORT MAP`.
-#[derive(Debug, Deserialize)]
-pub struct ClusterMap {
-    pub(super) name: String,
-    pub(super) epoch: u64,
-    pub(super) partitions: u16,
-    #[serde(default)]
-    replicas: u16,
-    #[serde(default)]
-    fsync: bool,
-    pub(super) nodes: Vec<MapNode>,
-    pub(super) placement: Vec<Seats>,
-    /// The shard group of each partition. Empty in the reply of an older node.
-    #[serde(default)]
-    pub(super) groups: Vec<MapGroup>,
-    /// The membership change in progress, if any.
-    #[serde(default)]
-    pub(super) change: Option<MapChange>,
-    #[serde(default)]
-    pub(super) moving: Moving,
-    #[serde(default = "first_level")]
-    pub(super) feature_level: u16,
-    /// The addresses at which other machines need no password.
-    #[serde(default)]
-    pub open_addresses: Vec<String>,
-    #[serde(default)]
-    meta: MetaGroup,
-}
-
-impl ClusterMap {
-    fn members(&self) -> Vec<NodeSpec> {
-        self.nodes.iter().filter(|node| !node.is_leaving).map(MapNode::spec).collect()
-    }
-
-    fn critical_zones(&self) -> Vec<ZoneLoss> {
-        let voters: Vec<NodeId> = self.meta.seats.iter().map(|seat| seat.node.clone()).collect();
-        let meta = voters.first().cloned().map(|leader| Seats { replicas: voters, leader });
-        zones::dangers(&Vec::from_iter(self.nodes.iter().map(MapNode::spec)), &self.placement, meta.as_ref())
-    }
-
-    fn succession(&self) -> Succession {
-        Succession::new(&self.meta.leaders.name, self.replicas, &self.members())
-    }
-}
-
-/// The part of the meta group's entry in the map that the status shows.
-#[derive(Debug, Default, Deserialize)]
-struct MetaGroup {
-    #[serde(default)]
-    following: Following,
-    #[serde(default)]
-    durability: DurabilityChange,
-    #[serde(default)]
-    leaders: LeaderPreference,
-    #[serde(default)]
-    implied_tags: ImpliedTags,
-    #[serde(default)]
-    split: SplitState,
-    #[serde(default)]
-    sizing: Sizing,
-    #[serde(default)]
-    seats: Vec<MapSeat>,
-}
-
-/// A node in the map.
-#[derive(Debug, Deserialize)]
-pub(super) struct MapNode {
-    pub(super) id: NodeId,
-    pub(super) client: String,
-    #[serde(default)]
-    pub(super) tls_client: Option<String>,
-    pub(super) peer: String,
-    pub(super) zone: String,
-    #[serde(default)]
-    weight: u32,
-    #[serde(default)]
-    is_leaving: bool,
-    #[serde(default)]
-    pub(super) is_drained: bool,
-    /// Whether the meta group considers the node down.
-    #[serde(default)]
-    pub(super) is_down: bool,
-}
-
-impl MapNode {
-    fn spec(&self) -> NodeSpec {
-        NodeSpec { id: self.id.clone(), weight: self.weight, zone: self.zone.clone() }
-    }
-
-    /// Returns the address at which this process reaches the node.
-    pub(super) fn address(&self) -> &str {
-        self.tls_client
-            .as_ref()
-            .filter(|_| ringfort_client::tls::installed().is_some())
-            .unwrap_or(&self.client)
-    }
-}
-
-fn first_level() -> u16 {
-    level::FIRST
-}
 
 /// What `ringfort status --json` prints.
 #[derive(Debug, Serialize)]
@@ -390,15 +286,8 @@ impl core::fmt::Display for Moves {
 }
 
 /// Merges the map with `answers`, which has one entry per node in the map's order.
-///
-/// # Errors
-/// The map is inconsistent, which means that it comes from another version.
-pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeReport>>) -> anyhow::Result<Status> {
-    let count = PartitionCount::new(map.partitions)
-        .filter(|count| usize::from(count.get()) == map.placement.len())
-        .with_context(|| {
-            format!("the map has {} partitions, {} placed", map.partitions, map.placement.len())
-        })?;
+pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeReport>>) -> Status {
+    let (count, members, placement) = (map.partitions, map.members(), map.placed().partitions);
     let checked = map.nodes.iter().zip(answers).map(|(node, answer)| check_id(node, answer?));
     let answers: Vec<Result<NodeReport, String>> =
         checked.map(|answer| answer.map_err(|error| format!("{error:#}"))).collect();
@@ -407,7 +296,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeReport>>) 
         count.iter().map(|partition| Leader::of(Some(partition), &up)).collect();
 
     // A drained node stays the preferred leader, but the ring's choice means nothing while the leaders are gathered.
-    let succession = map.succession();
+    let succession = Succession::new(&map.leader_preference().name, map.replicas, &members);
     let deputy_of = |id: PartitionId| {
         map.groups.get(usize::from(id.0))?.deputy.as_ref().filter(|_| !succession.entries.is_empty())
     };
@@ -431,56 +320,9 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeReport>>) 
             bytes: leader.as_ref().map_or(0, |leader| leader.group.bytes),
         }
     };
-    let partitions: Vec<_> = count.iter().zip(&map.placement).zip(&leaders).map(partition).collect();
-    let nodes = map.nodes.iter().zip(&answers).map(|(node, answer)| {
-        let groups =
-            answer.as_ref().ok().map(|answer| answer.groups.iter().filter(|group| group.partition.is_some()));
-        let bytes = groups.clone().map(|groups| groups.map(|group| group.bytes).sum());
-        let budget_bytes = answer.as_ref().ok().map(|answer| answer.budget_bytes).filter(|bytes| *bytes != 0);
-        NodeStatus {
-            id: node.id.clone(),
-            client: node.address().to_owned(),
-            peer: node.peer.clone(),
-            zone: node.zone.clone(),
-            state: answer.as_ref().map_or(NodeState::Down, |answer| answer.state.into()),
-            drained: node.is_drained,
-            problem: answer.as_ref().err().cloned(),
-            is_replaced: node.is_down,
-            unreached: answer.as_ref().map(|answer| answer.unreached.clone()).unwrap_or_default(),
-            has_diverged: answer.as_ref().is_ok_and(|answer| !answer.diverged.is_empty()),
-            is_disk_full: answer.as_ref().is_ok_and(|answer| answer.is_disk_full),
-            is_disk_slow: answer.as_ref().is_ok_and(|answer| answer.is_disk_slow),
-            slow_reason: answer.as_ref().ok().and_then(|answer| answer.slow_reason.clone()),
-            clock_error_ms: answer.as_ref().ok().and_then(|answer| answer.clock_error_ms),
-            uptime_s: answer.as_ref().ok().and_then(|answer| answer.uptime_s),
-            unsynced_ms: answer.as_ref().ok().and_then(|answer| answer.unsynced_ms),
-            version: answer.as_ref().ok().map(|answer| answer.version.clone()),
-            feature_level: answer.as_ref().ok().map(|answer| answer.feature_level),
-            proxy_level: answer.as_ref().ok().and_then(|answer| answer.proxy_level),
-            leaders: leaders.iter().flatten().filter(|leader| *leader.node == node.id).count(),
-            replicas: map.placement.iter().filter(|seats| seats.replicas.contains(&node.id)).count(),
-            keys: groups.map(|groups| groups.map(|group| group.keys).sum()),
-            bytes,
-            budget_bytes,
-            even_budget_bytes: answer
-                .as_ref()
-                .ok()
-                .and_then(|answer| answer.even_budget_bytes.or(budget_bytes)),
-            is_memory_full: bytes
-                .zip(budget_bytes)
-                .is_some_and(|(used, budget)| budget::is_full(used, budget)),
-            ops_per_second: answer.as_ref().ok().map(|answer| answer.commands_per_s),
-            busy_percent: answer.as_ref().ok().and_then(|answer| answer.busy_percent),
-            lag: leaders.iter().flatten().flat_map(|leader| leader.lag_of(&node.id)).max(),
-            workers: answer.as_ref().ok().map(|answer| answer.workers),
-            split_room: answer
-                .as_ref()
-                .ok()
-                .and_then(|it| it.split_room.filter(|_| it.state == shared::NodeState::Up)),
-            started_with: answer.as_ref().ok().and_then(|answer| answer.started_with.clone()),
-            memory_bytes: answer.as_ref().ok().and_then(|answer| answer.memory_bytes),
-        }
-    });
+    let partitions: Vec<_> = count.iter().zip(&placement).zip(&leaders).map(partition).collect();
+    let nodes =
+        map.nodes.iter().zip(&answers).map(|(node, answer)| node_status(node, answer, &placement, &leaders));
     let nodes: Vec<NodeStatus> = nodes.collect();
     let meta_leader = Leader::of(None, &up);
     let meta_live = map.nodes.iter().map(|node| &node.id);
@@ -502,7 +344,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeReport>>) 
     let refusing: BTreeSet<&String> = up.iter().flat_map(|answer| &answer.refusing_ports).collect();
     problems.extend(refusing.into_iter().map(|port| health::refusal(port)));
     problems.extend(health::regrowing(&map.groups));
-    problems.extend(crate::status::following::problems(&map.meta.following));
+    problems.extend(crate::status::following::problems(map.following()));
     problems.extend(recovery::problems(&waiting));
     problems.extend(up.iter().filter_map(|answer| health::divergence(&answer.id, &answer.diverged)));
     problems.extend(up.iter().filter_map(|answer| {
@@ -524,8 +366,8 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeReport>>) 
     problems.extend(super::feeds::problems(&feeds));
     let imports = super::imports::latest(up.iter().flat_map(|answer| &answer.imports));
     problems.extend(super::imports::problems(&imports));
-    problems.extend(map.critical_zones().iter().map(ZoneLoss::sentence));
-    let fence = map.meta.following.fence();
+    problems.extend(zones::dangers_of(map).iter().map(ZoneLoss::sentence));
+    let fence = map.following().fence();
     let health = Health::of(&partitions, &problems);
     // Partitions that have restarted on their survivors have fewer seats than they should.
     let summary = health::summarize(&partitions, replicas.max(map.replicas.into()));
@@ -536,38 +378,38 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeReport>>) 
     let share_bytes = leaders.iter().flatten().map(|leader| leader.group.quota).max().unwrap_or(0);
     let workers_of = |id: &NodeId| nodes.iter().find(|node| node.id == *id)?.workers;
     let sizes = partitions.iter().map(|partition| partition.bytes).collect();
-    let demand = Demand::new(&map.members(), map.replicas, &succession, workers_of, sizes);
-    Ok(Status {
+    let demand = Demand::new(&members, map.replicas, &succession, workers_of, sizes);
+    Status {
         split: SplitStatus::new(
-            &map.meta.split,
-            map.partitions,
-            map.meta.sizing.are_partitions_auto,
-            if map.meta.implied_tags.is_sharded() { demand.shortages(count) } else { Vec::new() },
+            &map.split_state().cloned().unwrap_or_default(),
+            count.get(),
+            map.sizing().are_partitions_auto,
+            if map.implied_tags().is_sharded() { demand.shortages(count) } else { Vec::new() },
         ),
-        maxmemory_bytes: share_bytes.saturating_mul(map.partitions.into()),
-        is_maxmemory_auto: map.meta.sizing.is_maxmemory_auto,
+        maxmemory_bytes: share_bytes.saturating_mul(count.get().into()),
+        is_maxmemory_auto: map.sizing().is_maxmemory_auto,
         maxmemory_policy: leaders.iter().flatten().next().map(|leader| leader.group.policy.clone()),
         name: map.name.clone(),
         epoch: map.epoch,
         feature_level: map.feature_level,
         durability: Durability::of(map.fsync).as_str(),
-        awaited_for_fsync: map.meta.durability.awaited().clone(),
+        awaited_for_fsync: map.durability_change().awaited().clone(),
         health,
         summary,
         problems,
-        open_addresses: map.open_addresses.clone(),
-        following: crate::status::following::imported_databases(&map.meta.following),
+        open_addresses: Vec::new(),
+        following: crate::status::following::imported_databases(map.following()),
         fence,
         feeds,
         imports,
         last_trouble: LastTrouble::among(up.iter().flat_map(|answer| &answer.last_trouble)),
         leadership: Leadership::new(
-            &map.meta.leaders,
+            map.leader_preference(),
             &succession,
             &nodes,
-            map.meta.implied_tags.is_sharded(),
+            map.implied_tags().is_sharded(),
         ),
-        implied_tags: implied_tags::locate(&map.meta.implied_tags, count, &partitions),
+        implied_tags: implied_tags::locate(map.implied_tags(), count, &partitions),
         meta_leader,
         meta_live,
         keys: leaders.iter().flatten().map(|leader| leader.group.keys).sum(),
@@ -582,7 +424,55 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeReport>>) 
         waiting,
         recoveries: recovery::recoveries(&map.groups),
         at_ms: 0,
-    })
+    }
+}
+
+/// Describes a node from its own answer, and from what the leaders say of it.
+fn node_status(
+    node: &MapNode,
+    answer: &Result<NodeReport, String>,
+    placement: &[Seats],
+    leaders: &[Option<Leader<'_>>],
+) -> NodeStatus {
+    let report = answer.as_ref().ok();
+    let replicas = report.map(|it| it.groups.iter().filter(|group| group.partition.is_some()));
+    let bytes = replicas.clone().map(|replicas| replicas.map(|replica| replica.bytes).sum());
+    let budget_bytes = report.map(|it| it.budget_bytes).filter(|bytes| *bytes != 0);
+    NodeStatus {
+        id: node.id.clone(),
+        client: address_of(node).to_owned(),
+        peer: node.peer.clone(),
+        zone: node.zone.clone(),
+        state: report.map_or(NodeState::Down, |it| it.state.into()),
+        drained: node.is_drained,
+        problem: answer.as_ref().err().cloned(),
+        is_replaced: node.is_down,
+        unreached: report.map(|it| it.unreached.clone()).unwrap_or_default(),
+        has_diverged: report.is_some_and(|it| !it.diverged.is_empty()),
+        is_disk_full: report.is_some_and(|it| it.is_disk_full),
+        is_disk_slow: report.is_some_and(|it| it.is_disk_slow),
+        slow_reason: report.and_then(|it| it.slow_reason.clone()),
+        clock_error_ms: report.and_then(|it| it.clock_error_ms),
+        uptime_s: report.and_then(|it| it.uptime_s),
+        unsynced_ms: report.and_then(|it| it.unsynced_ms),
+        version: report.map(|it| it.version.clone()),
+        feature_level: report.map(|it| it.feature_level),
+        proxy_level: report.and_then(|it| it.proxy_level),
+        leaders: leaders.iter().flatten().filter(|leader| *leader.node == node.id).count(),
+        replicas: placement.iter().filter(|seats| seats.replicas.contains(&node.id)).count(),
+        keys: replicas.map(|replicas| replicas.map(|replica| replica.keys).sum()),
+        bytes,
+        budget_bytes,
+        even_budget_bytes: report.and_then(|it| it.even_budget_bytes.or(budget_bytes)),
+        is_memory_full: bytes.zip(budget_bytes).is_some_and(|(used, budget)| budget::is_full(used, budget)),
+        ops_per_second: report.map(|it| it.commands_per_s),
+        busy_percent: report.and_then(|it| it.busy_percent),
+        lag: leaders.iter().flatten().flat_map(|leader| leader.lag_of(&node.id)).max(),
+        workers: report.map(|it| it.workers),
+        split_room: report.and_then(|it| it.split_room.filter(|_| it.state == shared::NodeState::Up)),
+        started_with: report.and_then(|it| it.started_with.clone()),
+        memory_bytes: report.and_then(|it| it.memory_bytes),
+    }
 }
 
 /// Computes the progress of the membership change, if there is one.
@@ -622,19 +512,24 @@ pub(super) fn check_id(node: &MapNode, answer: NodeReport) -> anyhow::Result<Nod
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use crate::status::parse_map;
     use serde_json::json;
 
-    fn map() -> ClusterMap {
-        let seats = json!({"replicas": ["n1", "n2"], "leader": "n1"});
-        serde_json::from_value(json!({
-            "cluster_id": "c", "name": "demo", "epoch": 7, "partitions": 16,
+    fn map_json() -> serde_json::Value {
+        let seats = json!([{"node": "n1", "replica": 1}, {"node": "n2", "replica": 2}]);
+        let group = json!({"incarnation": 1, "seats": seats, "leader": "n1"});
+        json!({
+            "cluster_id": "c", "name": "demo", "epoch": 7, "partitions": 16, "replicas": 2, "fsync": false,
             "nodes": [
-                {"id": "n1", "client": "127.0.0.1:7001", "peer": "127.0.0.1:7101", "weight": 1, "zone": "a"},
-                {"id": "n2", "client": "127.0.0.1:7002", "peer": "127.0.0.1:7102", "weight": 1, "zone": "b"},
+                {"id": "n1", "client": "127.0.0.1:7001", "peer": "127.0.0.1:7101", "weight": 1, "zone": "a", "store_id": "1"},
+                {"id": "n2", "client": "127.0.0.1:7002", "peer": "127.0.0.1:7102", "weight": 1, "zone": "b", "store_id": "2"},
             ],
-            "placement": vec![seats; 16],
-        }))
-        .expect("the shape of RINGFORT MAP")
+            "meta": group, "groups": vec![&group; 16], "next_replica": 3, "feature_level": 1,
+        })
+    }
+
+    fn map() -> ClusterMap {
+        parse_map(&map_json()).expect("the shape of RINGFORT MAP")
     }
 
     /// Builds a node's reply. Each of `groups` is a partition, a role, a term and a number of keys.
@@ -666,7 +561,7 @@ pub(super) mod tests {
     fn the_leader_is_the_one_of_the_highest_term() {
         let stale = answer("n1", &[(Some(0), "leader", 4, 10)]);
         let fresh = answer("n2", &[(Some(0), "leader", 5, 20), (Some(1), "follower", 9, 0)]);
-        let status = merge(&map(), vec![Ok(stale), Ok(fresh)]).unwrap();
+        let status = merge(&map(), vec![Ok(stale), Ok(fresh)]);
         assert_eq!(status.partitions[0].leader, Some(NodeId("n2".to_owned())));
         assert_eq!(status.partitions[1].leader, None);
         assert_eq!([status.nodes[0].leaders, status.nodes[1].leaders], [0, 1]);
@@ -686,7 +581,7 @@ pub(super) mod tests {
                 group.voters.clone_from(&voters);
                 group.is_replaying = is_replaying;
             }
-            let status = merge(&map(), vec![Err(anyhow::anyhow!("timed out")), Ok(follower)]).unwrap();
+            let status = merge(&map(), vec![Err(anyhow::anyhow!("timed out")), Ok(follower)]);
             assert_eq!(status.health, expected);
             if expected == Health::Degraded {
                 assert_eq!(
@@ -702,7 +597,7 @@ pub(super) mod tests {
     fn announcements_count_for_a_partition_of_which_no_replica_answers() {
         let mut other = answer("n2", &[(Some(0), "follower", 1, 0)]);
         other.announced_leaders = ["n1", "n1", "n2"].map(|id| Some(NodeId(id.to_owned()))).to_vec();
-        let status = merge(&map(), vec![Err(anyhow::anyhow!("timed out")), Ok(other)]).unwrap();
+        let status = merge(&map(), vec![Err(anyhow::anyhow!("timed out")), Ok(other)]);
         assert_eq!([0, 1, 2, 3].map(|n| status.partitions[n].leader.is_some()), [false, true, false, false]);
         assert!(status.problems.concat().contains("the keys of partition 1 are not counted"));
     }
@@ -710,7 +605,7 @@ pub(super) mod tests {
     #[test]
     fn json_has_the_agreed_shape() {
         let (map, answers) = two_nodes_one_down();
-        let status = serde_json::to_value(merge(&map, answers).unwrap()).unwrap();
+        let status = serde_json::to_value(merge(&map, answers)).unwrap();
         assert_eq!(status["epoch"], 7);
         assert_eq!(
             status["nodes"][0],
@@ -738,7 +633,7 @@ pub(super) mod tests {
         let problems_of = |is_full: bool, is_slow: bool| {
             let mut one = answer("n1", &[(None, "leader", 9, 0)]);
             (one.is_disk_full, one.is_disk_slow) = (is_full, is_slow);
-            merge(&map(), vec![Ok(one), Ok(answer("n2", &[]))]).unwrap().problems
+            merge(&map(), vec![Ok(one), Ok(answer("n2", &[]))]).problems
         };
         let full = "the disk of n1 is full: it leads only what no other node can lead, and refuses writes to it; free space";
         let slow = "the disk of n1 is slow: a sync took longer than half a second, so other nodes take over the affected partitions where they can";
@@ -756,8 +651,8 @@ pub(super) mod tests {
         let groups: Vec<_> = (0..16).map(|partition| (Some(partition), "leader", 1, 0)).collect();
         let mut map = map();
         map.replicas = 3;
-        map.placement.iter_mut().for_each(|seats| seats.replicas.truncate(1));
-        let status = merge(&map, vec![Ok(answer("n1", &groups)), Err(anyhow::anyhow!("lost"))]).unwrap();
+        map.groups.iter_mut().for_each(|group| group.seats.truncate(1));
+        let status = merge(&map, vec![Ok(answer("n1", &groups)), Err(anyhow::anyhow!("lost"))]);
         assert_eq!(status.summary, "all 16 partitions have a leader, 16 have fewer than 3 of 3 replicas");
     }
 
@@ -768,7 +663,7 @@ pub(super) mod tests {
         {
             let mut one = answer("n1", &[(Some(0), "follower", 1, 0)]);
             one.groups[0].leader = knows_leader.then(|| NodeId("n2".to_owned()));
-            let status = merge(&map(), vec![Ok(one), Ok(answer("n2", &[(Some(0), role, 2, 0)]))]).unwrap();
+            let status = merge(&map(), vec![Ok(one), Ok(answer("n2", &[(Some(0), role, 2, 0)]))]);
             assert_eq!(status.problems.join("\n").contains("n1 reaches no leader"), expected);
         }
     }
@@ -776,27 +671,33 @@ pub(super) mod tests {
     #[test]
     fn a_failed_import_is_a_problem() {
         for has_failed in [false, true] {
-            let (mut map, answers) = two_nodes_one_down();
+            let (mut map, (_, answers)) = (map_json(), two_nodes_one_down());
             let import =
                 json!({"id": 1, "databases": 8, "is_promotion_requested": false, "is_replaced": has_failed});
-            map.meta.following = serde_json::from_value(json!({"version": 1, "imports": [import]})).unwrap();
-            let problems = merge(&map, answers).unwrap().problems.join("\n");
+            map["meta"]["following"] = json!({"version": 1, "imports": [import]});
+            let problems = merge(&parse_map(&map).unwrap(), answers).problems.join("\n");
             assert_eq!(problems.contains("the import into database 3 has failed"), has_failed);
         }
     }
 
     #[test]
     fn another_node_at_an_address_counts_as_down() {
-        let status = merge(&map(), vec![Ok(answer("n1", &[])), Ok(answer("n9", &[]))]).unwrap();
+        let status = merge(&map(), vec![Ok(answer("n1", &[])), Ok(answer("n9", &[]))]);
         assert_eq!(status.nodes[1].state, NodeState::Down);
         assert_eq!(status.nodes[1].problem.as_deref(), Some("the node at 127.0.0.1:7002 is n9"));
     }
 
     #[test]
     fn a_map_that_contradicts_itself_is_refused() {
-        let mut map = map();
-        map.placement.pop();
-        let error = merge(&map, Vec::new()).unwrap_err().to_string();
-        assert_eq!(error, "the map has 16 partitions, 15 placed");
+        let mut map = map_json();
+        map["groups"].as_array_mut().unwrap().pop();
+        assert_eq!(parse_map(&map).unwrap_err().to_string(), "cluster map: 15 groups for 16 partitions");
+    }
+
+    #[test]
+    fn a_map_of_a_later_level_is_described() {
+        let mut map = map_json();
+        (map["feature_level"], map["unknown"]) = (json!(200), json!(1));
+        assert_eq!(merge(&parse_map(&map).unwrap(), two_nodes_one_down().1).feature_level, 200);
     }
 }

@@ -2,8 +2,9 @@
 
 use ringfort_engine::worker::shared::node_report::NodeReport;
 use ringfort_resp::ErrorClass;
+use ringfort_wire::ClusterMap;
 
-use super::merge::{ClusterMap, NodeState, Status};
+use super::merge::{NodeState, Status};
 use crate::access::client::AccessDenied;
 use crate::access::find::Target;
 

@@ -197,7 +197,7 @@ mod tests {
 
     fn sample() -> Status {
         let (map, answers) = two_nodes_one_down();
-        Status { feature_level: 9, ..merge(&map, answers).unwrap() }
+        Status { feature_level: 9, ..merge(&map, answers) }
     }
 
     #[test]
