@@ -2,7 +2,7 @@
 //! they lead.
 
 use super::control::Control;
-use ringfort_engine::worker::shared::NodeState;
+use ringfort_cluster::node_report::NodeState;
 use ringfort_ring::NodeId;
 use ringfort_wire::leads::Leads;
 use ringfort_wire::{ClusterMap, FrameKind, frame};

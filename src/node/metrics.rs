@@ -4,12 +4,11 @@ use super::key_history::KeyHistory;
 use super::settle::{LOADING, Unsettled};
 use parking_lot::Mutex;
 use ringfort_cluster::meta::zones::dangers_of;
+use ringfort_cluster::node_report::{FeedStatus, ImportStatus, NodeState};
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::shard::GroupStatus;
 use ringfort_engine::worker::SlowReason;
-use ringfort_engine::worker::feed_reports::FeedStatus;
-use ringfort_engine::worker::import_reports::ImportStatus;
-use ringfort_engine::worker::shared::{NodeState, Shared};
+use ringfort_engine::worker::shared::Shared;
 use ringfort_engine::worker::status::{Durations, WorkerStatus};
 use ringfort_net::LeaderContact;
 use ringfort_net::http::{Response, health};
@@ -237,7 +236,7 @@ fn write_workers(workers: &[WorkerStatus], out: &mut Exposition) {
 }
 
 fn write_feeds(shared: &Shared, out: &mut Exposition) {
-    let feeds = FeedStatus::all(shared);
+    let feeds = shared.feed_statuses();
     let sum = |value: fn(&FeedStatus) -> u64| feeds.iter().map(value).fold(0, u64::saturating_add);
     let max = |value: fn(&FeedStatus) -> u64| feeds.iter().map(value).max().unwrap_or(0);
     let imports = shared.feeds.imports.lock().all();

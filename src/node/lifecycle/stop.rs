@@ -3,8 +3,9 @@
 use super::serve::Services;
 use super::workers::{Workers, end_error};
 use crate::node::control::Control;
+use ringfort_cluster::node_report::NodeState;
 use ringfort_engine::failpoint::{self, Point};
-use ringfort_engine::worker::shared::{NodeState, Shared};
+use ringfort_engine::worker::shared::Shared;
 use ringfort_engine::worker::shell::{Inbox, Input};
 use ringfort_proxy::server::{POPS_GRACE, StopCheck, UnconfirmedWrites};
 use rustix::process::Signal;

@@ -81,11 +81,9 @@ use ringfort_wire::counters::Counters;
 use ringfort_wire::entry::OPS_MAX;
 use ringfort_wire::request::Status;
 use rounds::{Taken, Unpersisted};
-pub use status::{FollowerStatus, GroupStatus};
+pub use status::GroupStatus;
 use std::collections::VecDeque;
 use std::rc::Rc;
-pub use transactions::announced::ProxyScript;
-pub use transactions::stats::StuckSlots;
 use write_queue::WriteQueue;
 use writes::Inflight;
 

@@ -5,6 +5,7 @@ use super::machine::parse;
 use super::machine::script::{Budget, Running};
 use super::raft::TICK_MS;
 use super::{Group, Machine, Origin, Ports, Submission};
+use ringfort_cluster::node_report::LongScript;
 use ringfort_resp::{Command, Protocol, ReplyWriter, Rules};
 use ringfort_wire::distributed::UNKILLABLE_BUSY;
 use ringfort_wire::entry::{Op, OpKind};
@@ -39,17 +40,6 @@ pub struct ScriptStatus {
     pub kept: [u64; 2],
     /// The suspended script, if any.
     pub running: Option<LongScript>,
-}
-
-/// A long-running script, as `RINGFORT NODE` shows it.
-#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
-pub struct LongScript {
-    /// The script's SHA1, or the function's name.
-    pub name: String,
-    /// How long it has run, in milliseconds.
-    pub ms: u64,
-    /// Whether SCRIPT KILL or FUNCTION KILL ends it.
-    pub is_killable: bool,
 }
 
 /// A replica's local state for supervising scripts. None of it is replicated.

@@ -4,6 +4,7 @@ use super::Group;
 use super::membership::Membership;
 use super::raft::Follower;
 use ringfort_cluster::meta::recover::first_index;
+use ringfort_cluster::node_report::FollowerStatus;
 use ringfort_ring::NodeId;
 use ringfort_store::{Lookups, MemoryLimit, Store};
 use ringfort_wire::GroupId;
@@ -42,17 +43,6 @@ pub struct GroupStatus {
     pub followers: Vec<FollowerStatus>,
     /// The membership at the applied index.
     pub membership: Membership,
-}
-
-/// A follower as its leader sees it.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct FollowerStatus {
-    /// The follower's node.
-    pub node: NodeId,
-    /// Number of entries that the follower is not known to hold.
-    pub behind: u64,
-    /// Whether the follower is eligible as a transferee; see [`Group::transfer`].
-    pub in_sync: bool,
 }
 
 /// Numbers of expired keys and of expired fields of hashes.

@@ -36,14 +36,6 @@ pub struct ClockStatus {
     pub is_wrong: bool,
 }
 
-impl ClockStatus {
-    /// Completes the sentence "The clock is …".
-    pub fn describe_error(error_ms: i64) -> String {
-        let direction = if error_ms > 0 { "ahead of" } else { "behind" };
-        format!("{:.1} s {direction} the cluster's time", error_ms.unsigned_abs() as f64 / 1e3)
-    }
-}
-
 /// The readings of the other nodes' clocks, and the time that follows from them. A node's first worker has the only one in use.
 #[derive(Debug)]
 pub(super) struct ClusterClock {

@@ -2,30 +2,12 @@
 //!
 //! The reports are not in the cluster map, because each change of that is sent to every process.
 
+use ringfort_cluster::node_report::ImportStatus;
 use ringfort_wire::following::Following;
-use serde::{Deserialize, Serialize};
-
-/// Silence from which an import counts as away. It reports every two seconds, and a dead node may delay that.
-const AWAY_MS: u64 = 15_000;
 
 /// One entry for each import of the map that has a folder and databases, or no folder.
 #[derive(Debug, Default)]
 pub struct ImportReports(Vec<ImportStatus>);
-
-/// What a node knows of one running import.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ImportStatus {
-    /// The number of the import's folder, which outlasts its restarts; 0 without `--state`.
-    pub state: u32,
-    /// The id of an import without a folder.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub id: Option<u32>,
-    /// `None` until this node has had a report.
-    pub reported_lag_ms: Option<u64>,
-    /// The time since the report, or since this node has learned of the import.
-    pub age_ms: u64,
-}
 
 impl ImportReports {
     /// The imports whose silence would be a problem.
@@ -66,27 +48,12 @@ impl ImportReports {
     }
 }
 
-impl ImportStatus {
-    /// The number under which the import reports.
-    pub fn number(&self) -> u32 {
-        self.id.unwrap_or(self.state)
-    }
-
-    /// Whether the import has not reported for too long.
-    pub fn is_away(&self) -> bool {
-        self.age_ms >= AWAY_MS
-    }
-
-    /// How far the cluster is behind the source. That grows while the import is away.
-    pub fn lag_ms(&self) -> u64 {
-        self.reported_lag_ms.unwrap_or(0).saturating_add(if self.is_away() { self.age_ms } else { 0 })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use ringfort_wire::following::Change;
+
+    const AWAY_MS: u64 = ImportStatus::AWAY_MS;
 
     #[test]
     fn silence_is_lag_until_the_promotion() {

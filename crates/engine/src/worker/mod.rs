@@ -7,7 +7,6 @@ mod cluster_clock;
 pub mod core;
 mod deferred;
 mod exchange;
-pub mod feed_reports;
 mod hubs;
 pub mod import_reports;
 mod largest_keys;
@@ -31,7 +30,7 @@ pub use core::{Core, Job, JobDone, SnapshotReceive, SnapshotSend, WorkerOptions}
 pub use exchange::Batch;
 pub use leaders::Leaders;
 pub use meta_vote::MetaVote;
-pub use node_health::{NodeHealth, SlowReason, UNSYNCED_MS_MAX, WorkerHealth};
+pub use node_health::{NodeHealth, SlowReason, WorkerHealth};
 pub use ports::{WorkerMessage, worker_of};
 pub use recording::SharedFeeds;
 pub use shared::{Shared, View};

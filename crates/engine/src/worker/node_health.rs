@@ -4,9 +4,6 @@ use crate::shard::fitness::Fitness;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
 
-/// The age from which writes that are not synced are reported as a problem. A sync normally starts within a second.
-pub const UNSYNCED_MS_MAX: u64 = 5_000;
-
 /// What a slow node waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SlowReason {

@@ -5,7 +5,7 @@
 
 mod limits;
 mod map;
-pub mod node_report;
+mod node_report;
 mod published;
 mod view;
 
@@ -29,6 +29,7 @@ use map::KnownMap;
 use parking_lot::Mutex;
 use published::Published;
 use ringfort_cluster::config::StartKeys;
+use ringfort_cluster::node_report::NodeState;
 use ringfort_net::directory::Directory;
 use ringfort_ring::NodeId;
 use ringfort_session::Usage;
@@ -39,30 +40,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::Notify;
-
-/// A node's state, as RINGFORT NODE reports it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[serde(rename_all = "lowercase")]
-#[repr(u8)]
-pub enum NodeState {
-    /// The node is looking for its cluster or loading its data.
-    Loading = 0,
-    /// The node is serving.
-    Up = 1,
-    /// The node is transferring its leaderships before it stops.
-    Leaving = 2,
-}
-
-impl NodeState {
-    /// The state's name in RINGFORT NODE.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Loading => "loading",
-            Self::Up => "up",
-            Self::Leaving => "leaving",
-        }
-    }
-}
 
 /// The state that all workers of a node see.
 #[derive(Debug)]

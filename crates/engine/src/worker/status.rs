@@ -1,7 +1,7 @@
 //! A worker's metrics. The worker counts in ordinary fields and publishes a copy every 100 ms (every second when idle),
 //! so counting costs only an addition.
 
-use super::shared::node_report::DatabaseSize;
+use ringfort_cluster::node_report::DatabaseSize;
 use ringfort_ring::UNSHARDED_DATABASES;
 use ringfort_session::stats::Histogram;
 use ringfort_store::Store;

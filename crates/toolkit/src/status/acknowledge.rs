@@ -1,7 +1,7 @@
 //! Says what `acknowledge leader` gives up, and sums up the writes that the nodes have answered under it. Does no I/O.
 
 use crate::terminal::output::{counted, grouped};
-use ringfort_engine::worker::shared::node_report::LeaderAcknowledged;
+use ringfort_cluster::node_report::LeaderAcknowledged;
 
 pub(super) fn sum<'a>(nodes: impl Iterator<Item = &'a LeaderAcknowledged>) -> LeaderAcknowledged {
     nodes.fold(LeaderAcknowledged::default(), |sum, node| LeaderAcknowledged {

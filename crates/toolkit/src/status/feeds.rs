@@ -1,7 +1,7 @@
 //! Describes the feeds, and the fence of a cut-over. Does no I/O.
 
 use ringfort_client::terminal::escape;
-use ringfort_engine::worker::feed_reports::FeedStatus;
+use ringfort_cluster::node_report::FeedStatus;
 use ringfort_wire::feed::KEEP_MS;
 use ringfort_wire::following::Fence;
 

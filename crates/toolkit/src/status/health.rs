@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 
 use ringfort_cluster::meta::partitions_named;
 use ringfort_cluster::meta::zones::ZONE_LOST;
-use ringfort_engine::shard::scripts::LongScript;
-use ringfort_engine::worker::{ClockStatus, UNSYNCED_MS_MAX};
+use ringfort_cluster::node_report::{LongScript, UNSYNCED_MS_MAX, describe_clock_error};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::map::MapGroup;
 use serde::Serialize;
@@ -282,7 +281,7 @@ pub(super) fn problems(
             };
             problems.push(format!("{} is slow: {cause}, {SLOW_NODE}", node.id));
         }
-        if let Some(error) = node.clock_error_ms.map(ClockStatus::describe_error) {
+        if let Some(error) = node.clock_error_ms.map(describe_clock_error) {
             problems.push(format!(
                 "the clock of {} is {error}: it leads only what no other node can lead; set its clock",
                 node.id

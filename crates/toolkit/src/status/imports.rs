@@ -1,6 +1,6 @@
 //! Describes the lag of the live imports. Does no I/O.
 
-use ringfort_engine::worker::import_reports::ImportStatus;
+use ringfort_cluster::node_report::ImportStatus;
 
 use crate::terminal::progress::duration;
 

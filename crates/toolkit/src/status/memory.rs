@@ -1,7 +1,7 @@
 //! Describes the nodes that have used up their budgets or lack the memory for them, and the unsharded databases. Does no I/O.
 
 use ringfort_cluster::memory::unmet_need;
-use ringfort_engine::worker::shared::node_report::DatabaseSize;
+use ringfort_cluster::node_report::DatabaseSize;
 use ringfort_ring::{NodeId, PartitionId};
 use serde::Serialize;
 

@@ -9,10 +9,9 @@ use ringfort_cluster::meta::leaders::Succession;
 use ringfort_cluster::meta::moves::{aim_of, received};
 use ringfort_cluster::meta::plan::split::{Demand, SplitRoom};
 use ringfort_cluster::meta::zones::{self, ZoneLoss};
-use ringfort_engine::worker::feed_reports::FeedStatus;
-use ringfort_engine::worker::import_reports::ImportStatus;
-use ringfort_engine::worker::shared;
-use ringfort_engine::worker::shared::node_report::{LeaderAcknowledged, NodeReport, Role, Transactions};
+use ringfort_cluster::node_report::{
+    self, FeedStatus, ImportStatus, LeaderAcknowledged, NodeReport, Role, Transactions,
+};
 use ringfort_ring::{NodeId, PartitionId, Seats};
 use ringfort_wire::following::Fence;
 use ringfort_wire::map::MapNode;
@@ -216,12 +215,12 @@ pub enum NodeState {
     Down,
 }
 
-impl From<shared::NodeState> for NodeState {
-    fn from(state: shared::NodeState) -> Self {
+impl From<node_report::NodeState> for NodeState {
+    fn from(state: node_report::NodeState) -> Self {
         match state {
-            shared::NodeState::Up => Self::Up,
-            shared::NodeState::Loading => Self::Loading,
-            shared::NodeState::Leaving => Self::Leaving,
+            node_report::NodeState::Up => Self::Up,
+            node_report::NodeState::Loading => Self::Loading,
+            node_report::NodeState::Leaving => Self::Leaving,
         }
     }
 }
@@ -469,7 +468,7 @@ fn node_status(
         busy_percent: report.and_then(|it| it.busy_percent),
         lag: leaders.iter().flatten().flat_map(|leader| leader.lag_of(&node.id)).max(),
         workers: report.map(|it| it.workers),
-        split_room: report.and_then(|it| it.split_room.filter(|_| it.state == shared::NodeState::Up)),
+        split_room: report.and_then(|it| it.split_room.filter(|_| it.state == node_report::NodeState::Up)),
         started_with: report.and_then(|it| it.started_with.clone()),
         memory_bytes: report.and_then(|it| it.memory_bytes),
     }
@@ -498,7 +497,7 @@ fn moves(map: &ClusterMap, leaders: &[Option<Leader<'_>>]) -> Moves {
 }
 
 fn knows_no_leader(node: &NodeReport) -> bool {
-    node.state == shared::NodeState::Up
+    node.state == node_report::NodeState::Up
         && !node.groups.is_empty()
         && node.groups.iter().all(|group| group.leader.is_none() && !group.is_replaying)
 }

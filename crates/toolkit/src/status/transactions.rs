@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ringfort_engine::shard::{ProxyScript, StuckSlots};
-use ringfort_engine::worker::shared::node_report::Transactions;
+use ringfort_cluster::node_report::{ProxyScript, StuckSlots, Transactions};
 
 use crate::terminal::output::{counted, grouped};
 

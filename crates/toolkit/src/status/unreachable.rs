@@ -1,6 +1,6 @@
 //! Tells a cluster that is down from one whose nodes this process cannot ask, or its proxy cannot reach.
 
-use ringfort_engine::worker::shared::node_report::NodeReport;
+use ringfort_cluster::node_report::NodeReport;
 use ringfort_resp::ErrorClass;
 use ringfort_wire::ClusterMap;
 

@@ -3,7 +3,7 @@
 //! A paused replica applies nothing, so the hold must let it go. The import does not ask the server's new primary, since that
 //! would send it the source's password. It asks the nodes, to which each feed reports its replication id.
 
-use ringfort_engine::worker::feed_reports::FeedStatus;
+use ringfort_cluster::node_report::FeedStatus;
 use ringfort_toolkit::access::find::{address_of, connect, in_parallel, query_json};
 use serde::Deserialize;
 

@@ -8,7 +8,7 @@ use super::{POLL, configure, set_durability};
 use crate::node::lifecycle::{ClientPorts, Node};
 use crate::node::listeners::{self, ClientAcceptor};
 use anyhow::Context as _;
-use ringfort_engine::worker::shared::NodeState;
+use ringfort_cluster::node_report::NodeState;
 use ringfort_engine::worker::shell::Inbox;
 use ringfort_wire::PeerSecret;
 use ringfort_wire::settings::{MAXMEMORY, REQUIREPASS};

@@ -12,11 +12,11 @@ use crate::shard::raft::TICK_MS;
 use crate::shard::reads::READS_MAX;
 use crate::shard::scripts::KILLED;
 use crate::shard::{Group, Machine, Origin, Ports};
+use ringfort_cluster::node_report::ProxyScript;
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::distributed::{Announcement, AttemptId, ExecutionState, HoldReport};
 use ringfort_wire::request::{SESSION_WINDOW, Status};
 use ringfort_wire::working::Overdue;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Ticks without an announcement after which a transaction is forgotten.
@@ -27,21 +27,6 @@ const TRANSACTIONS_MAX: usize = 4096;
 const KILLS_MAX: usize = 256;
 /// Most scripts that a partition shows to operators.
 const SHOWN_MAX: usize = 8;
-
-/// A script that runs in a proxy, as `RINGFORT NODE` shows it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProxyScript {
-    /// The script's SHA1, or the function's name.
-    pub name: String,
-    /// Whether it is a function rather than a script.
-    pub is_function: bool,
-    /// The client that has called it.
-    pub client: String,
-    /// The number of slots that it holds.
-    pub slots: u16,
-    /// How long it has been running.
-    pub ms: u64,
-}
 
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Announced {

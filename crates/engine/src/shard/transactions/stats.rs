@@ -1,26 +1,10 @@
 //! What a replica shows operators of its partition's transactions.
 
 use crate::shard::{Group, Machine};
-use ringfort_ring::PartitionId;
+use ringfort_cluster::node_report::StuckSlots;
 use ringfort_wire::counters::Counters;
 use ringfort_wire::distributed::HoldName;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-
-/// The stuck slots of one partition, whose commands are refused because a transaction has held them for too long.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StuckSlots {
-    /// The partition.
-    pub partition: PartitionId,
-    /// The number of stuck slots in the partition.
-    pub slots: u64,
-    /// A slot of the oldest stuck hold.
-    pub slot: u16,
-    /// The home of that hold's transaction.
-    pub home: PartitionId,
-    /// The log time at which that hold was granted, ms since 1970.
-    pub(crate) since_ms: u64,
-}
 
 impl Group {
     /// The gauges of the partition's transactions if this replica leads it, so that each partition is counted once.

@@ -1,11 +1,12 @@
 //! What each worker publishes about itself and its replicas, for the node's other threads.
 
 use super::Shared;
+use crate::shard::GroupStatus;
 use crate::shard::scripts::ScriptStatus;
-use crate::shard::{GroupStatus, ProxyScript, StuckSlots};
 use crate::worker::status::{DatabaseSizes, WorkerStatus};
 use crate::worker::worker_of;
 use parking_lot::Mutex;
+use ringfort_cluster::node_report::{ProxyScript, StuckSlots};
 use ringfort_wire::GroupId;
 use ringfort_wire::counters::{Counters, DatabaseCounters, Table as _};
 use ringfort_wire::leads::LeaderTerm;

@@ -1,7 +1,6 @@
 //! A worker's copy of the cluster map, and the answers that its clients' sessions get about the node.
 
 use super::Shared;
-use super::node_report::NodeReport;
 use crate::worker::worker_of;
 use ringfort_cluster::meta::form::NOT_FORMED;
 use ringfort_ring::{NodeId, PartitionId, Slot};
@@ -199,7 +198,7 @@ impl Host for View {
                 })?;
                 Ok(map_json(map, |partition| self.leader_of(partition)))
             }
-            RingfortQuery::Node => Ok(json!(NodeReport::of(&self.shared, self.map())).to_string()),
+            RingfortQuery::Node => Ok(json!(self.shared.report(self.map())).to_string()),
             RingfortQuery::Digest => Ok(digest_json(&self.shared).to_string()),
         }
     }

@@ -7,7 +7,7 @@ use ringfort_client::terminal::escape;
 use ringfort_client::tls;
 use ringfort_cluster::config::Config;
 use ringfort_cluster::meta::form::{NOT_FORMED, NOT_JOINED};
-use ringfort_engine::worker::shared::node_report::NodeReport;
+use ringfort_cluster::node_report::NodeReport;
 use ringfort_net::gate::{self, LevelTooLow};
 use ringfort_resp::{ErrorClass, level};
 use ringfort_wire::ClusterMap;

@@ -3,7 +3,7 @@
 //! A firewall or a certificate may hide a leader from this process while it serves everybody else. The nodes that answer
 //! are then believed.
 
-use ringfort_engine::worker::shared::node_report::{NodeReport, ReplicaReport, Role};
+use ringfort_cluster::node_report::{NodeReport, ReplicaReport, Role};
 use std::sync::LazyLock;
 
 use ringfort_ring::{NodeId, PartitionId};

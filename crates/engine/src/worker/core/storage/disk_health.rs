@@ -7,7 +7,7 @@ use super::Storage;
 use crate::clock::Now;
 use crate::shard::fitness::Fitness;
 use crate::shard::raft::TICK_MS;
-use crate::worker::node_health::UNSYNCED_MS_MAX;
+use ringfort_cluster::node_report::UNSYNCED_MS_MAX;
 
 /// Longest that a sync may take. A healthy disk needs a tenth of this even when busy, and in twice this time another
 /// leader could have served the clients.

@@ -1,6 +1,5 @@
-//! What the feeds have last told this node about themselves, for the status and the metrics.
+//! What a feed has last told a node about itself, for the status and the metrics.
 
-use super::shared::Shared;
 use serde::{Deserialize, Serialize};
 
 /// Silence from which a feed counts as away. It reports every two seconds.
@@ -39,17 +38,10 @@ pub struct FeedStatus {
     pub margin_s: Option<u64>,
     /// Whether the feed has completed a cut-over.
     #[serde(skip_serializing)]
-    has_ended: bool,
+    pub has_ended: bool,
 }
 
 impl FeedStatus {
-    /// The feeds for which a node records.
-    pub fn all(shared: &Shared) -> Vec<Self> {
-        let reports = shared.feeds.reports.lock().clone();
-        let parsed = reports.iter().map(|report| Self::parse(report.feed, report.age_ms, &report.report));
-        parsed.filter(|feed| !feed.has_ended).collect()
-    }
-
     /// Whether the feed has not reported for too long.
     pub fn is_away(&self) -> bool {
         self.age_ms >= AWAY_MS
