@@ -38,11 +38,6 @@
 #[cfg(debug_assertions)]
 pub mod hosts;
 
-/// Reads the environment variable `RINGFORT_name` in a debug build, where a test may have set it.
-pub fn test_variable(name: &str) -> Option<String> {
-    cfg!(debug_assertions).then(|| std::env::var(format!("RINGFORT_{name}")).ok()).flatten()
-}
-
 /// The environment variable that names a node's control file.
 #[cfg(debug_assertions)]
 pub const CONTROL: &str = "RINGFORT_FAILPOINTS";

@@ -28,6 +28,11 @@ pub fn wall_us() -> u64 {
     u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }
 
+/// Reads the environment variable `RINGFORT_name` in a debug build, where a test may have set it.
+pub fn test_variable(name: &str) -> Option<String> {
+    cfg!(debug_assertions).then(|| std::env::var(format!("RINGFORT_{name}")).ok()).flatten()
+}
+
 /// A number that differs from process to process and from call to call.
 pub fn random() -> u64 {
     RandomState::new().build_hasher().finish()

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use ringfort_client::terminal::escape;
 use ringfort_client::tls;
 use ringfort_cluster::config::settings::{SettingValues, storable};
-use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_net::system;
 use ringfort_resp::ErrorClass;
 use ringfort_resp::reply::Value;
 use ringfort_wire::ClusterMap;
@@ -188,9 +188,9 @@ pub fn wait_until_spread(target: &Target, changes: &[SettingChange]) {
     // CONFIG GET shows the bytes that "auto" stands for.
     let is_behind =
         |values: SettingValues| changes.iter().any(|it| it.to != AUTO && values.get(it.name) != Some(&it.to));
-    let deadline_us = SystemClock.now().boot_us + SPREAD_WAIT_US;
+    let deadline_us = system::boot_us() + SPREAD_WAIT_US;
     for mut client in nodes.into_iter().chain(named).flatten() {
-        while SystemClock.now().boot_us < deadline_us && read(&mut client).is_ok_and(is_behind) {
+        while system::boot_us() < deadline_us && read(&mut client).is_ok_and(is_behind) {
             pause(SPREAD_POLL);
         }
     }

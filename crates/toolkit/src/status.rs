@@ -21,7 +21,7 @@ pub mod view;
 
 use std::time::Duration;
 
-use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_net::system;
 use ringfort_wire::ClusterMap;
 use serde_json::Value;
 
@@ -48,10 +48,10 @@ pub type Section = (&'static str, Vec<String>);
 /// # Errors
 /// No process answers.
 pub fn fetch_confirmed(target: &Target, wait_us: u64) -> anyhow::Result<Status> {
-    let deadline_us = SystemClock.now().boot_us + wait_us;
+    let deadline_us = system::boot_us() + wait_us;
     loop {
         // Read the clock first: the answers of a slow poll are as old as its start.
-        let is_last = SystemClock.now().boot_us >= deadline_us;
+        let is_last = system::boot_us() >= deadline_us;
         let status = fetch_status(target)?;
         let leads = |node: &NodeStatus| node.leaders > 0 || status.meta_leader.as_ref() == Some(&node.id);
         let has_silent_leader = status.nodes.iter().any(|node| node.state == NodeState::Down && leads(node));
@@ -93,7 +93,7 @@ pub fn fetch_status_of(reply: &Value) -> anyhow::Result<Status> {
         status.problems.push(problem);
         status.health = Health::of(&status.partitions, &status.problems);
     }
-    status.at_ms = SystemClock.now().wall_ms;
+    status.at_ms = system::wall_us() / 1000;
     Ok(status)
 }
 
@@ -110,7 +110,7 @@ pub fn merge_json(
     let reply = serde_json::from_str(map)?;
     let mut status = merge(&parse_map(&reply)?, answers.collect());
     status.open_addresses = open_addresses(&reply);
-    status.at_ms = SystemClock.now().wall_ms;
+    status.at_ms = system::wall_us() / 1000;
     let mut notes = view::sections(&status);
     notes.push(("upgrade", upgrade::Upgrade::of(&status).sentence().into_iter().collect()));
     Ok((status, notes))

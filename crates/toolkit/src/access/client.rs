@@ -12,7 +12,7 @@ use ringfort_client::terminal::escape;
 use ringfort_client::tls::Connector;
 use ringfort_client::{Login, PASSWORD, Transport, USER};
 use ringfort_cluster::config::reason;
-use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_net::system;
 use ringfort_resp::reply::{FrameScanner, Value, parse};
 use ringfort_resp::{ErrorClass, Rejection, write_command};
 
@@ -235,12 +235,12 @@ impl Client {
     /// # Errors
     /// The connection broke, or the reply is late, too long or malformed.
     pub fn try_call(&mut self, args: &[impl AsRef<[u8]>]) -> anyhow::Result<Value> {
-        let started_us = SystemClock.now().boot_us;
+        let started_us = system::boot_us();
         loop {
             self.send_command(args)?;
             match (self.read_reply()?, self.limits.busy_timeout) {
                 (Value::Error(text), Some(timeout)) if Busy::matches(&text) => {
-                    let waited = Duration::from_micros(SystemClock.now().boot_us - started_us);
+                    let waited = Duration::from_micros(system::boot_us() - started_us);
                     anyhow::ensure!(waited < timeout, Busy(escape(&text)));
                     pause(POLL_TIMEOUT);
                 }
@@ -347,18 +347,18 @@ impl Client {
         let (ReplyTimeout::Total(allowed) | ReplyTimeout::Silence(allowed)) = timeout;
         let bytes_max = self.limits.reply_bytes_max;
         let mut scanner = FrameScanner::default();
-        let mut since_us = SystemClock.now().boot_us;
+        let mut since_us = system::boot_us();
         while scanner.scan(&self.input[self.taken..]).context(OTHER_PROTOCOL)?.is_none() {
             anyhow::ensure!(
                 self.input.len() - self.taken < bytes_max,
                 "its reply is longer than {bytes_max} bytes"
             );
-            let left = allowed.saturating_sub(Duration::from_micros(SystemClock.now().boot_us - since_us));
+            let left = allowed.saturating_sub(Duration::from_micros(system::boot_us() - since_us));
             if left.is_zero() {
                 return Err(no_reply(allowed));
             }
             if self.fill(left)? && matches!(timeout, ReplyTimeout::Silence(_)) {
-                since_us = SystemClock.now().boot_us;
+                since_us = system::boot_us();
             }
         }
         let (reply, bytes) = parse(&self.input[self.taken..])?.context(OTHER_PROTOCOL)?;

@@ -1,13 +1,15 @@
 //! `--port N` adds one offset to all ports of a config file. A running `up` records the offset so that other
 //! subcommands can find the cluster.
 
+use std::fs::OpenOptions;
+use std::io::Write as _;
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use ringfort_cluster::config::{Config, reason};
-use ringfort_engine::files::{self, ReplaceOptions};
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 
@@ -70,9 +72,12 @@ impl PortOffset {
                 return if path.exists() { std::fs::remove_file(&path) } else { Ok(()) };
             }
             let record = Record { pid: std::process::id(), file: file.canonicalize()?, offset: self };
-            let options = ReplaceOptions { skips_syncs: true, ..ReplaceOptions::default() };
-            files::replace(&path, &path.with_extension("json.new"), &serde_json::to_vec(&record)?, options)
-                .map_err(files::cause)
+            // Rename a new file, so that no reader finds a part of the record.
+            let temporary = path.with_extension("json.new");
+            let _ = std::fs::remove_file(&temporary);
+            let mut new = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+            new.write_all(&serde_json::to_vec(&record)?)?;
+            std::fs::rename(&temporary, &path)
         };
         write().map_err(|error| anyhow::anyhow!("cannot write {}: {}", path.display(), reason(&error)))
     }

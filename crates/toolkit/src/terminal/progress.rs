@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
-use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_net::system;
 use serde_json::{Value, json};
 
 use super::output::{self, bytes, grouped};
@@ -145,7 +145,7 @@ impl Progress {
     pub fn phase(&self, name: &'static str, total: Total) {
         let mut phase = self.shared.phase.lock();
         self.set(0, 0);
-        *phase = Some(Phase { name, total, started_us: SystemClock.now().boot_us, ..Phase::default() });
+        *phase = Some(Phase { name, total, started_us: system::boot_us(), ..Phase::default() });
     }
 
     /// Ends the current phase and removes the bar. Nothing is reported until the next phase.
@@ -223,7 +223,7 @@ impl Shared {
         if self.form == Form::Bar {
             phase.bar.get_or_insert_with(|| ProgressBar::new(STEPS).with_prefix(phase.name));
         }
-        let seconds = SystemClock.now().boot_us.saturating_sub(phase.started_us) as f64 / 1e6;
+        let seconds = system::boot_us().saturating_sub(phase.started_us) as f64 / 1e6;
         let report = Report {
             phase,
             keys: self.counts.keys.load(Relaxed),

@@ -32,7 +32,7 @@ pub struct Muted(());
 
 /// Starts the thread, which ends with the process. Tests can give a debug build another tick.
 pub fn start() {
-    let of_test = ringfort_engine::failpoint::test_variable("WAITING_TICK_MS");
+    let of_test = ringfort_net::system::test_variable("WAITING_TICK_MS");
     let tick = Duration::from_millis(of_test.and_then(|ms| ms.parse().ok()).unwrap_or(TICK_MS));
     // Without the thread the tool still does its work.
     let _ = std::thread::Builder::new().name("waiting".to_owned()).spawn(move || {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_net::system;
 use ringfort_resp::{ErrorClass, parse_redirect};
 
 use crate::access::client::AccessDenied;
@@ -38,12 +38,12 @@ impl Retry {
 
     /// Starts the timeout now.
     pub fn start(self) -> Self {
-        Self { started_us: Some(SystemClock.now().boot_us), ..self }
+        Self { started_us: Some(system::boot_us()), ..self }
     }
 
     /// Records a failure. Returns whether the time is up.
     pub fn is_over(&mut self) -> bool {
-        let now_us = SystemClock.now().boot_us;
+        let now_us = system::boot_us();
         Duration::from_micros(now_us.saturating_sub(*self.started_us.get_or_insert(now_us))) > self.timeout
     }
 

@@ -13,7 +13,7 @@ static IS_PASSED_OVER: AtomicBool = AtomicBool::new(false);
 
 /// Returns the file's path, unless it is known to be missing. Tests can give a debug build another path.
 pub fn config() -> Option<PathBuf> {
-    let of_test = ringfort_engine::failpoint::test_variable("INSTALLED_CONFIG");
+    let of_test = ringfort_net::system::test_variable("INSTALLED_CONFIG");
     Some(of_test.map_or_else(|| PATH.into(), PathBuf::from)).filter(|path| path.try_exists().unwrap_or(true))
 }
 
