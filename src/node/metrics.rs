@@ -122,8 +122,11 @@ fn write_counters(shared: &Shared, out: &mut Exposition) {
     let port = Port::Cluster;
     out.table(&[Labelled { label: None, port, counters: shared.totals(None) }]);
     let databases = Vec::from_iter(shared.led_databases().into_iter().map(|(n, sum)| (n.to_string(), sum)));
-    let labelled =
-        databases.iter().map(|(n, sum)| Labelled { label: Some(("database", n)), port, counters: *sum });
+    let labelled = databases.iter().map(|(n, sum)| Labelled {
+        label: Some(("database", n.as_str())),
+        port,
+        counters: *sum,
+    });
     out.table(&Vec::from_iter(labelled));
 }
 

@@ -88,15 +88,8 @@ pub fn body(kind: u8, bytes: &[u8]) {
         }
         16 => read_many(bytes),
         17 => round_trip(bytes, Leads::decode, |leads, out| leads.encode(0, out)),
-        // Zeros, unknown counters and the order of the entries are lost, so the bytes need not come back.
-        18 => drop(level10::decode(bytes)),
-        19 => {
-            if let Ok(report) = WorkerReport::decode(bytes) {
-                let mut again = Vec::new();
-                report.encode(&mut again);
-                assert_eq!(WorkerReport::decode(&again[frame::FRAME_HEADER_BYTES..]), Ok(report));
-            }
-        }
+        18 => report(bytes, level10::decode, level10::encode),
+        19 => report(bytes, WorkerReport::decode, WorkerReport::encode),
         10 => {
             round_trip(bytes, Request::decode, |request, out| request.encode(out));
             if let Ok(request) = Request::decode(bytes) {
@@ -178,6 +171,18 @@ fn round_trip<'a, T: PartialEq + core::fmt::Debug>(
     // The decoder ignores bytes after the last field, so only a prefix has to match.
     assert!(bytes.starts_with(body), "{value:?} is encoded as other bytes");
     assert_eq!(decode(&bytes[..body.len()]).as_ref(), Ok(&value));
+}
+
+/// A report loses its zeros, its unknown counters and their order, so its value comes back, but not its bytes.
+fn report(
+    bytes: &[u8],
+    decode: fn(&[u8]) -> Result<WorkerReport, WireError>,
+    encode: fn(&WorkerReport, &mut Vec<u8>),
+) {
+    let Ok(report) = decode(bytes) else { return };
+    let mut again = Vec::new();
+    encode(&report, &mut again);
+    assert_eq!(decode(&again[frame::FRAME_HEADER_BYTES..]), Ok(report));
 }
 
 fn read_many(bytes: &[u8]) {

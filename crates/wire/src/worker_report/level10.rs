@@ -78,7 +78,7 @@ pub fn decode(body: &[u8]) -> Result<WorkerReport, WireError> {
         } else if KEYS.contains(&id) || BYTES.contains(&id) {
             let Some((_, databases)) = report.databases.last_mut() else { continue };
             // A database starts with its keys, which are never zero.
-            if KEYS.contains(&id) && id % 2 == 0 {
+            if KEYS.contains(&id) && id % 2 == 0 && value != 0 {
                 let counters = DatabaseCounters { keys: value, ..DatabaseCounters::default() };
                 databases.push((((id - KEYS.start) / 2) as u8, counters));
             } else if let Some((_, last)) = databases.last_mut() {
@@ -102,7 +102,7 @@ mod tests {
         let busy = "1/8 2/8 3/8 4/8 5/8 6/8 7/8  3/2 9/8 \
             65533/2 10/8 65534/2 11/8 65530/2 12/8 65531/2 13/8 65532/2 14/8 65529/2 15/8 \
             65528/2 1/8 65528/2 4/8 65400/2 8/8 65300/2 90/8 65462/2 6/8 65463/2 2/8  65535/2 16/8";
-        for (report, body) in [(sample(), busy), (WorkerReport::default(), &"0/8 ".repeat(7))] {
+        for (report, body) in [(sample(), busy), (WorkerReport::default(), "0/8 0/8 0/8 0/8 0/8 0/8 0/8")] {
             assert_eq!(decode(assert_frame(&|out| encode(&report, out), 18, body)), Ok(report));
         }
     }
