@@ -9,11 +9,12 @@ use crate::support::wait::eventually;
 use ringfort_cluster::config::{Config, StartKeys};
 use ringfort_cluster::meta::form::first_map;
 use ringfort_cluster::meta::plan::{ObservedCluster, ObservedGroup, Wanted, plan_change};
+use ringfort_cluster::node_report::{FollowerStatus, LongScript, NodeState};
 use ringfort_engine::clock::{ClusterTime, Trust};
+use ringfort_engine::shard::GroupStatus;
 use ringfort_engine::shard::membership::Membership;
-use ringfort_engine::shard::scripts::{LongScript, ScriptStatus};
-use ringfort_engine::shard::{Activity, FollowerStatus, GroupStatus};
-use ringfort_engine::worker::shared::{NodeState, ReplicaStatuses};
+use ringfort_engine::shard::scripts::ScriptStatus;
+use ringfort_engine::worker::shared::ReplicaStatuses;
 use ringfort_engine::worker::status::{DatabaseSizes, WorkerStatus};
 use ringfort_engine::worker::{ClockStatus, Shared, SlowReason, View, WorkerHealth};
 use ringfort_net::http::health;
@@ -285,7 +286,6 @@ fn group(id: GroupId, leader: Option<&NodeId>, follower: &NodeId) -> GroupStatus
         limit: MemoryLimit::default(),
         evicted_keys: 1,
         followers: vec![FollowerStatus { node: follower.clone(), behind: 1, in_sync: true }],
-        activity: Activity::default(),
         membership: Membership { epoch: 1, voters: vec![1], outgoing: vec![2], learners: vec![3] },
     }
 }
