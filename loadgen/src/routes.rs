@@ -4,9 +4,10 @@ use std::io;
 use std::time::Duration;
 
 use ringfort_client::Endpoint;
+use ringfort_client::routes::{RouteTable, parse_cluster_slots, redirection};
 use ringfort_resolver::{LOOKUP_WAIT_MAX, resolver};
+use ringfort_resp::parse_moved;
 use ringfort_resp::reply::Value;
-use ringfort_resp::{parse_moved, parse_redirect};
 use ringfort_ring::ImpliedTags;
 use ringfort_ring::slot::{SLOTS, Slot};
 use tokio::time::Instant;
@@ -19,9 +20,8 @@ const FETCH_MAX: Duration = Duration::from_secs(1);
 /// A cached map from slots to node addresses, which `MOVED` replies update.
 #[derive(Debug, Clone, Default)]
 pub struct Routes {
-    addresses: Vec<String>,
-    /// For each slot, an index into `addresses`; `None` if no node serves it.
-    by_slot: Vec<Option<u16>>,
+    /// The node of each slot.
+    pub(crate) table: RouteTable,
     /// The rule of a Ringfort cluster for the slots of keys, which spares a redirection for each implied tag.
     tags: ImpliedTags,
 }
@@ -37,7 +37,7 @@ impl Routes {
         for endpoint in servers.into_iter().map(Into::into) {
             match Self::fetch_from(&endpoint).await {
                 Ok(routes) => {
-                    look_up(&routes.addresses).await;
+                    look_up(routes.addresses()).await;
                     return Ok(routes);
                 }
                 Err(error) => last = error,
@@ -46,18 +46,12 @@ impl Routes {
         Err(last)
     }
 
-    /// Takes the slots of a newer map. Each known node keeps its index in [`Self::addresses`].
-    pub(crate) fn update(&mut self, newer: Self) {
-        let indexes: Vec<_> = newer.addresses.iter().map(|address| self.index(address)).collect();
-        self.by_slot = newer.by_slot.into_iter().map(|node| indexes[usize::from(node?)]).collect();
-    }
-
     async fn fetch_from(endpoint: &Endpoint) -> io::Result<Self> {
         let address = &endpoint.address;
         let mut conn = Conn::connect(endpoint.clone(), FETCH_MAX).await?;
         let mut routes = Self::query_slots(&mut conn, address).await?;
         // A proxy presents itself as a cluster of one node, so check whether there are nodes behind it.
-        if routes.as_ref().is_none_or(|routes| routes.addresses.len() == 1)
+        if routes.as_ref().is_none_or(|routes| routes.addresses().len() == 1)
             && let Some(nodes) = nodes_behind(&mut conn).await
         {
             routes = None;
@@ -73,56 +67,37 @@ impl Routes {
     }
 
     async fn query_slots(conn: &mut Conn, address: &str) -> io::Result<Option<Self>> {
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let slots = call(conn, &["CLUSTER", "SLOTS"]).await?;
-        let Some(routes) = Self::from_slots(&slots, host) else { return Ok(None) };
+        let Some(routes) = Self::from_slots(&slots, address) else { return Ok(None) };
         // Any other server answers with an error, and has no implied tags.
         let tags = implied_tags(&call(conn, &["RINGFORT", "MAP"]).await?);
         Ok(Some(Self { tags: tags.unwrap_or_default(), ..routes }))
     }
 
-    /// Parses the reply to `CLUSTER SLOTS`. `host` is used for nodes that report an empty host.
-    fn from_slots(value: &Value, host: &str) -> Option<Self> {
-        let mut routes = Self { by_slot: vec![None; usize::from(SLOTS)], ..Self::default() };
-        let Value::Array(ranges) = value else { return None };
-        for range in ranges {
-            let Value::Array(range) = range else { return None };
-            let [Value::Integer(first), Value::Integer(last), Value::Array(leader), ..] = &range[..] else {
-                return None;
-            };
-            let [Value::Bulk(ip), Value::Integer(port), ..] = &leader[..] else { return None };
-            let ip = String::from_utf8_lossy(ip);
-            let address = format!("{}:{port}", if ip.is_empty() { host } else { ip.as_ref() });
-            let index = routes.index(&address)?;
-            let (first, last) = (usize::try_from(*first).ok()?, usize::try_from(*last).ok()?);
-            routes.by_slot.get_mut(first..=last)?.fill(Some(index));
+    /// Parses the reply of `address` to `CLUSTER SLOTS`.
+    fn from_slots(reply: &Value, address: &str) -> Option<Self> {
+        let mut table = RouteTable::new(Vec::new(), (0..SLOTS).map(|_| None));
+        for (slots, node) in parse_cluster_slots(reply, address)? {
+            table.redirect(usize::from(*slots.start())..usize::from(*slots.end()) + 1, &node);
         }
-        (!routes.addresses.is_empty()).then_some(routes)
+        (!table.addresses().is_empty()).then_some(Self { table, ..Self::default() })
     }
 
     /// Updates the map from the text of a `MOVED SLOT HOST:PORT` error, or of the `ASK` for an implied tag.
     /// Returns `false` for any other text.
     pub(crate) fn learn(&mut self, text: &[u8]) -> bool {
         let text = str::from_utf8(text).unwrap_or_default();
-        let Some((slot, address)) = parse_moved(text) else {
-            return !self.tags.is_empty() && parse_redirect(text).is_some_and(|(_, to)| self.move_tags(to));
-        };
-        let slot = usize::from(slot);
-        if slot >= self.by_slot.len() {
-            return false;
+        let Some(address) = redirection(text) else { return false };
+        let mut redirect =
+            |first: u16, len: u16| self.table.redirect(first.into()..(first + len).into(), &address);
+        match parse_moved(text) {
+            Some((SLOTS.., _)) => false,
+            Some((slot, _)) if self.tags.is_sharded() => redirect(slot, 1),
+            // An unsharded cluster has one leader for all slots.
+            Some(_) => redirect(0, SLOTS),
+            // ASK does not name the prefix, and a run seldom uses two.
+            None => !self.tags.is_empty() && self.tags.iter().all(|(_, slot)| redirect(slot.0, 1)),
         }
-        let Some(index) = self.index(address) else { return false };
-        // An unsharded cluster has one leader for all slots.
-        let moved = if self.tags.is_sharded() { slot..slot + 1 } else { 0..self.by_slot.len() };
-        self.by_slot[moved].fill(Some(index));
-        true
-    }
-
-    /// Sends the keys of every implied tag to `address`. ASK does not name the prefix, and a run seldom uses two.
-    fn move_tags(&mut self, address: &str) -> bool {
-        let Some(index) = self.index(address) else { return false };
-        self.tags.iter().for_each(|(_, slot)| self.by_slot[usize::from(slot.0)] = Some(index));
-        true
     }
 
     /// The address of the node that serves `key`, if any does.
@@ -134,33 +109,14 @@ impl Routes {
         self.tags.slot_of(key)
     }
 
-    /// The index in [`Self::addresses`] of the node that serves `slot`, if any does.
-    pub(crate) fn node(&self, slot: Slot) -> Option<usize> {
-        self.by_slot.get(usize::from(slot.0))?.map(usize::from)
-    }
-
     /// The address of the node that serves `slot`, if any does.
     pub fn address(&self, slot: Slot) -> Option<&str> {
-        self.addresses.get(self.node(slot)?).map(String::as_str)
-    }
-
-    /// Whether the node with this index serves at least one slot.
-    pub(crate) fn serves(&self, node: usize) -> bool {
-        self.by_slot.iter().flatten().any(|&of_slot| usize::from(of_slot) == node)
+        Some(&self.addresses()[self.table.owner(slot.0.into())?])
     }
 
     /// The addresses of all nodes in the map, in order of first appearance.
     pub fn addresses(&self) -> &[String] {
-        &self.addresses
-    }
-
-    fn index(&mut self, address: &str) -> Option<u16> {
-        let known = self.addresses.iter().position(|known| known == address);
-        let index = known.unwrap_or_else(|| {
-            self.addresses.push(address.to_owned());
-            self.addresses.len() - 1
-        });
-        u16::try_from(index).ok()
+        self.table.addresses()
     }
 }
 
@@ -200,13 +156,14 @@ mod tests {
 
     fn routes(text: &[u8]) -> Option<Routes> {
         let (value, _) = ringfort_resp::reply::parse(text).expect("a reply").expect("a whole one");
-        Routes::from_slots(&value, "h")
+        Routes::from_slots(&value, "h:9")
     }
 
     #[test]
     fn ask_moves_an_implied_tag_and_not_the_slot_that_it_names() {
         let tags = ImpliedTags::new(["key:"]).expect("a valid prefix");
-        let mut routes = Routes { addresses: vec!["a:1".into()], by_slot: vec![Some(0); SLOTS.into()], tags };
+        let mut routes =
+            Routes { table: RouteTable::new(vec!["a:1".into()], (0..SLOTS).map(|_| Some(0))), tags };
         assert!(routes.learn(b"ASK 7 b:2"));
         assert_eq!([routes.of_key(b"key:1"), routes.address(Slot(7))], [Some("b:2"), Some("a:1")]);
     }
@@ -220,7 +177,7 @@ mod tests {
         assert_eq!(routes.address(Slot(100)), Some("h:2"));
         assert_eq!(routes.addresses(), ["a:1", "h:2"]);
         assert!(routes.learn(b"MOVED 100 c:3"));
-        assert!(routes.serves(2) && routes.serves(1) && !routes.serves(3));
+        assert_eq!([1, 2, 3].map(|node| routes.table.first_range_of(node)), [Some(101), Some(100), None]);
         assert_eq!(routes.address(Slot(100)), Some("c:3"));
         assert_eq!(routes.address(Slot(101)), Some("h:2"));
         for other in [&b"MOVED 16384 c:3"[..], b"MOVED x c:3", b"ASK 1 c:3", b"MOVED 1", b""] {
@@ -234,9 +191,9 @@ mod tests {
             routes(format!("*1\r\n*3\r\n:0\r\n:9\r\n*2\r\n$1\r\n{host}\r\n:1\r\n").as_bytes()).expect("a map")
         };
         let mut routes = map("a");
-        routes.update(map("b"));
+        routes.table.update(&map("b").table);
         assert_eq!(routes.addresses(), ["a:1", "b:1"]);
-        assert_eq!([routes.node(Slot(9)), routes.node(Slot(10))], [Some(1), None]);
+        assert_eq!([routes.table.owner(9), routes.table.owner(10)], [Some(1), None]);
     }
 
     #[test]

@@ -102,7 +102,20 @@ pub struct Options {
     /// The name that a server's certificate must have. `None`: the host that is connected to.
     pub server_name: Option<String>,
     /// See [`Flags::install`].
-    chain: Option<PathBuf>,
+    pub chain: Option<PathBuf>,
+}
+
+impl Options {
+    /// Makes the connector for servers that are named by URLs. `is_tls` says whether one of those asks for TLS.
+    ///
+    /// # Errors
+    /// A file is invalid, or there are options although no URL asks for TLS.
+    pub fn connector(&self, is_tls: bool) -> Result<Option<Connector>, TlsError> {
+        if !is_tls && *self != Self::default() {
+            return Err(TlsError("TLS needs a URL that starts with rediss://".to_owned()));
+        }
+        is_tls.then(|| Connector::new(self)).transpose()
+    }
 }
 
 /// Why no [`Connector`] can be made, and what to do.

@@ -14,8 +14,8 @@ use ringfort_wire::settings::{
     AUTO, CLIENT_OUTPUT_BUFFER_LIMIT, MAXMEMORY, PIPELINE_ORDER, PROTECTED_MODE, PROXY_PIPELINE_ORDER,
 };
 
-use super::access::client::{AccessDenied, Client};
-use super::access::find::{Target, connect, in_parallel, query_json, resolve};
+use super::access::client::{AccessDenied, Client, Limits};
+use super::access::find::{Target, connect, in_parallel, query_json};
 use super::process::pause;
 use super::status::{NodeState, Status, fetch_status};
 
@@ -165,8 +165,7 @@ pub fn connect_to_newest(status: &Status) -> anyhow::Result<Client> {
 /// Connects to the running nodes one by one, and yields those that serve this process without a password.
 pub fn connect_without_password(status: &Status) -> impl Iterator<Item = Client> {
     running_nodes(status).into_iter().filter_map(|at| {
-        let open = |address| Client::open(at, address, tls::installed()).ok();
-        let mut client = resolve(at).ok()?.into_iter().find_map(open)?;
+        let mut client = Client::open(at, tls::installed(), Limits::QUERIES).ok()?;
         // Only a client that is admitted can lack a right.
         let is_admitted = matches!(
             ErrorClass::of_value(&client.try_call(&["PING"]).ok()?),

@@ -21,6 +21,5 @@ pub mod load;
 mod platform;
 pub mod promote;
 pub mod restore;
-mod routes;
 pub mod segments;
 mod summed_file;

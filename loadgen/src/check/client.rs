@@ -1,11 +1,11 @@
 //! One client of a check: it chooses operations, sends them and records their outcomes in the history.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ringfort_client::routes::Pool;
 use ringfort_resp::reply::Value;
 use ringfort_resp::{ErrorClass, Rejection};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -54,7 +54,7 @@ pub(super) async fn run(shared: Rc<RefCell<Shared>>, id: u16) {
     };
     let mut client = Client {
         target: usize::from(id),
-        conns: BTreeMap::new(),
+        conns: Pool::new(usize::MAX),
         retrying: Vec::new(),
         shared,
         id,
@@ -74,7 +74,7 @@ struct Client {
     id: u16,
     rng: Rng,
     /// Open connections by address. Without cluster mode there is at most one.
-    conns: BTreeMap<String, Conn>,
+    conns: Pool<Conn>,
     /// Index of the target to connect to, modulo the number of targets.
     target: usize,
     /// Plan entries whose last write failed. This client retries them to detect the end of the outage.
@@ -115,7 +115,7 @@ impl Client {
             Some(mut conn) => {
                 let (is_alive, all_succeeded) = self.exchange(&mut conn, &batch, begun).await;
                 if is_alive {
-                    self.conns.insert(address, conn);
+                    self.conns.put(&address, conn);
                 } else {
                     super::refresh_routes(&self.shared).await;
                 }
@@ -140,7 +140,7 @@ impl Client {
         if let Some(mut conn) = self.connected(&address).await {
             let mut bank_client = BankClient { shared: &self.shared, conn: &mut conn, client: self.id, bank };
             if bank_client.transact(&mut self.rng).await {
-                self.conns.insert(address, conn);
+                self.conns.put(&address, conn);
                 return;
             }
             self.target += 1;
@@ -156,7 +156,7 @@ impl Client {
         let address = self.shared.borrow().target(self.target).to_owned();
         if let Some(mut conn) = self.connected(&address).await {
             if appends::run_batch(&self.shared, &mut conn, count, &mut self.rng).await {
-                self.conns.insert(address, conn);
+                self.conns.put(&address, conn);
                 return;
             }
             self.target += 1;
@@ -225,7 +225,7 @@ impl Client {
 
     /// Takes the open connection to `address`, or makes one attempt to connect.
     async fn connected(&mut self, address: &str) -> Option<Conn> {
-        if let Some(conn) = self.conns.remove(address) {
+        if let Some(conn) = self.conns.take(address) {
             return Some(conn);
         }
         match Conn::connect(address, CONNECT_MAX).await {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use ringfort_client::routes::Pool;
 use ringfort_resp::write_command;
 
 use super::client::{CONNECT_MAX, exchange};
@@ -27,7 +28,7 @@ const REMOVE_MAX: Duration = Duration::from_secs(10);
 /// Reads every key a final time, and then deletes the keys unless they are to be kept. A read that lacks a write is
 /// repeated, because only a second read distinguishes a stale view from a loss.
 pub(super) async fn run(shared: &Rc<RefCell<Shared>>) {
-    let mut reader = Reader { shared: Rc::clone(shared), conns: BTreeMap::new(), target: 0 };
+    let mut reader = Reader { shared: Rc::clone(shared), conns: Pool::new(usize::MAX), target: 0 };
     let all: Vec<_> = shared.borrow().history.objects().collect();
     let suspicious = reader.read_all(&all, Attempt::First).await;
     if !suspicious.is_empty() {
@@ -47,7 +48,7 @@ enum Attempt {
 
 struct Reader {
     shared: Rc<RefCell<Shared>>,
-    conns: BTreeMap<String, Conn>,
+    conns: Pool<Conn>,
     target: usize,
 }
 
@@ -130,7 +131,7 @@ impl Reader {
                 }
             }
         }
-        self.conns.insert(address.to_owned(), conn);
+        self.conns.put(address, conn);
         unanswered
     }
 
@@ -144,7 +145,7 @@ impl Reader {
                 if exchange(&mut conn, &out, batch.len(), deadline).await.is_err() {
                     break;
                 }
-                self.conns.insert(address.clone(), conn);
+                self.conns.put(&address, conn);
             }
         }
     }
@@ -159,7 +160,7 @@ impl Reader {
     }
 
     async fn connected(&mut self, address: &str) -> Option<Conn> {
-        match self.conns.remove(address) {
+        match self.conns.take(address) {
             Some(conn) => Some(conn),
             None => Conn::connect(address, CONNECT_MAX).await.ok(),
         }

@@ -30,8 +30,7 @@ impl Router {
         let mut first = None;
         self.visit_slots(commands, |slot| first = first.or(Some(slot)));
         let slot = first.unwrap_or_else(|| Slot(self.rng.below(SLOTS.into()) as u16));
-        // Any node can say what is wrong with a slot that none serves.
-        self.routes.node(slot).unwrap_or(0)
+        self.routes.table.server(slot.0.into())
     }
 
     /// Whether the keys of `commands` lie in more than one slot.

@@ -190,7 +190,7 @@ impl Sockets {
             if let Ok(newer) = Routes::fetch(nodes).await
                 && let Some(router) = &mut self.traffic.lock().router
             {
-                router.routes.update(newer);
+                router.routes.table.update(&newer.table);
             }
             self.serve_all(self.add_links());
         }

@@ -326,7 +326,7 @@ impl Traffic {
     /// For a link without a connection: sends its operations elsewhere if its node serves no slot any more.
     pub(super) fn reroute(&mut self, link: Link, now_ns: u64) {
         let Some(router) = &mut self.router else { return };
-        if router.routes.serves(link.node) {
+        if router.routes.table.first_range_of(link.node).is_some() {
             router.is_stale = true;
             return;
         }

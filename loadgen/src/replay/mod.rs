@@ -22,6 +22,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use ringfort_client::Endpoint;
+use ringfort_client::routes::Pool;
 use ringfort_resp::{ErrorClass, write_command};
 use serde::Serialize;
 use tokio::time::Instant;
@@ -116,7 +117,7 @@ pub(crate) struct Replay<'a> {
     queue: VecDeque<Pending>,
     /// The slot map, which is empty unless the target is a cluster.
     routes: Routes,
-    conns: BTreeMap<String, Conn>,
+    conns: Pool<Conn>,
     rng: Rng,
     summary: ReplaySummary,
 }
@@ -129,7 +130,7 @@ impl<'a> Replay<'a> {
             trace,
             queue: VecDeque::new(),
             routes: Routes::default(),
-            conns: BTreeMap::new(),
+            conns: Pool::new(usize::MAX),
             rng: Rng::new(1, 0),
             summary: ReplaySummary::default(),
         }
@@ -260,8 +261,8 @@ impl<'a> Replay<'a> {
     }
 
     async fn conn(&mut self, address: &str) -> io::Result<&mut Conn> {
-        if !self.conns.contains_key(address) {
-            self.conns.insert(address.to_owned(), Conn::connect(self.endpoint.at(address), WAIT_MAX).await?);
+        if self.conns.get_mut(address).is_none() {
+            self.conns.put(address, Conn::connect(self.endpoint.at(address), WAIT_MAX).await?);
         }
         Ok(self.conns.get_mut(address).expect("a missing connection has been inserted"))
     }

@@ -13,6 +13,7 @@ use ringfort_client::tls::Connector;
 use ringfort_client::{Login, PASSWORD, Transport, USER};
 use ringfort_cluster::config::reason;
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_resolver::resolver;
 use ringfort_resp::reply::{FrameScanner, Value, parse};
 use ringfort_resp::{ErrorClass, Rejection, write_command};
 
@@ -134,35 +135,37 @@ impl Client {
     /// # Errors
     /// Nothing listens at `address`, the connection times out, or access is denied.
     pub fn connect(address: SocketAddr) -> anyhow::Result<Self> {
-        Self::open(&address.to_string(), address, None)?.log_in()
-    }
-
-    /// Connects to any server of Redis's protocol, and sends no password. `at` is the `HOST:PORT` that resolved to
-    /// `address`.
-    ///
-    /// # Errors
-    /// Nothing listens at `address`, the connection times out, or the TLS handshake fails.
-    pub fn open(at: &str, address: SocketAddr, tls: Option<&Connector>) -> anyhow::Result<Self> {
-        Self::new(at, address, tls, Limits::QUERIES).map_err(plain)
+        Self::open(&address.to_string(), None, Limits::QUERIES)?.log_in()
     }
 
     /// Connects to the first address of `HOST:PORT` that answers, and sends no password.
     ///
     /// # Errors
     /// None answers, or the TLS handshake fails.
-    pub fn open_host(at: &str, tls: Option<&Connector>, limits: Limits) -> anyhow::Result<Self> {
+    pub fn open(at: &str, tls: Option<&Connector>, limits: Limits) -> anyhow::Result<Self> {
+        Self::open_each(at, tls, limits, &Ok)
+    }
+
+    /// Connects to each address of `HOST:PORT` in turn and calls `query`, until that succeeds or access is denied.
+    pub(super) fn open_each<T>(
+        at: &str,
+        tls: Option<&Connector>,
+        limits: Limits,
+        query: &dyn Fn(Self) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
         let mut last = anyhow::anyhow!("the name has no address");
         for address in resolve(at)? {
-            match Self::new(at, address, tls, limits) {
-                Ok(client) => return Ok(client),
-                Err(error) => last = plain(error),
+            let stream = Transport::connect(at, address, tls, limits.connect_timeout);
+            match stream.and_then(|stream| Self::over(stream, limits)).map_err(plain).and_then(query) {
+                Ok(answer) => {
+                    resolver().prefer(at, address);
+                    return Ok(answer);
+                }
+                Err(error) if error.is::<AccessDenied>() => return Err(error),
+                Err(error) => last = error,
             }
         }
         Err(last)
-    }
-
-    fn new(at: &str, address: SocketAddr, tls: Option<&Connector>, limits: Limits) -> std::io::Result<Self> {
-        Self::over(Transport::connect(at, address, tls, limits.connect_timeout)?, limits)
     }
 
     /// Uses an open connection.
@@ -195,6 +198,21 @@ impl Client {
         Ok(self)
     }
 
+    /// Makes the connection fit for a tool's pipelines of writes, and gives them the mark of an import or restore.
+    ///
+    /// # Errors
+    /// The connection broke, or access is denied.
+    pub fn prepare_for_writes(&mut self, import_id: Option<u32>) -> anyhow::Result<()> {
+        // The setting `pipeline-order` could otherwise make each command wait for the one before.
+        self.call(&["CLIENT", "ORDER", "KEY"])?;
+        // Under the setting `acknowledge leader`, a failover could lose a write that has been answered.
+        self.call(&["CLIENT", "ACKNOWLEDGE", "MAJORITY"])?;
+        if let Some(id) = import_id {
+            self.call(&["RINGFORT", "IMPORT", "WRITES", &id.to_string()])?;
+        }
+        Ok(())
+    }
+
     /// Sends one command and reads its reply.
     ///
     /// # Errors
@@ -223,11 +241,8 @@ impl Client {
         }
     }
 
-    fn explain(&self, error_reply: &str) -> anyhow::Error {
-        match explain_denial(error_reply) {
-            Some(denial) if self.uses_cluster_login => denial,
-            _ => anyhow::anyhow!("it answers: {}", escape(error_reply)),
-        }
+    fn explain(&self, reply: &str) -> anyhow::Error {
+        if self.uses_cluster_login { cluster_error_reply(reply) } else { error_reply(reply) }
     }
 
     /// Like [`Client::call`], but an error reply is returned as [`Value::Error`].
@@ -235,9 +250,13 @@ impl Client {
     /// # Errors
     /// The connection broke, or the reply is late, too long or malformed.
     pub fn try_call(&mut self, args: &[impl AsRef<[u8]>]) -> anyhow::Result<Value> {
+        self.try_encoded(&encode(args))
+    }
+
+    fn try_encoded(&mut self, command: &[u8]) -> anyhow::Result<Value> {
         let started_us = SystemClock.now().boot_us;
         loop {
-            self.send_command(args)?;
+            self.send(command)?;
             match (self.read_reply()?, self.limits.busy_timeout) {
                 (Value::Error(text), Some(timeout)) if Busy::matches(&text) => {
                     let waited = Duration::from_micros(SystemClock.now().boot_us - started_us);
@@ -381,6 +400,16 @@ impl Client {
     }
 }
 
+/// Quotes an error reply of any server.
+pub fn error_reply(reply: &str) -> anyhow::Error {
+    anyhow::anyhow!("it answers: {}", escape(reply))
+}
+
+/// Quotes an error reply of the cluster, or returns [`AccessDenied`] with advice on the process's login.
+pub fn cluster_error_reply(reply: &str) -> anyhow::Error {
+    explain_denial(reply).unwrap_or_else(|| error_reply(reply))
+}
+
 /// Returns an [`AccessDenied`] if the error `reply` denies access.
 fn explain_denial(reply: &str) -> Option<anyhow::Error> {
     Some(match ErrorClass::of_text(reply) {
@@ -466,7 +495,7 @@ mod tests {
 
     fn source(pieces: &'static [&'static [u8]]) -> Client {
         let limits = Limits::for_data(ringfort_testing::wait::DEADLINE);
-        Client::open_host(&server(pieces).to_string(), None, limits).unwrap()
+        Client::open(&server(pieces).to_string(), None, limits).unwrap()
     }
 
     #[test]

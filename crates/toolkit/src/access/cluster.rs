@@ -67,8 +67,7 @@ impl Cluster {
 
     /// Asks all nodes whether a partition has restarted since its `incarnation`.
     pub fn has_restarted(&self, partition: PartitionId, incarnation: u32) -> bool {
-        let mut now = Self { map: self.map.clone(), views: Vec::new() };
-        now.ask_for_views();
+        let now = Self::of(self.map.clone());
         let maps = now.views.iter().flatten().map(|view| &view.map);
         maps.filter(|map| map.cluster_id == self.map.cluster_id && map.partitions == self.map.partitions)
             .filter_map(|map| map.groups.get(usize::from(partition.0)))

@@ -22,7 +22,7 @@ use ringfort_resp::Value;
 use ringfort_wire::map::MapNode;
 use serde::de::DeserializeOwned;
 
-use super::client::{AccessDenied, Client, Limits};
+use super::client::{Client, Limits};
 use super::config_path::ConfigPath;
 use super::port_offset::PortOffset;
 use crate::access::defaults::{BUILT_IN_CONFIG, config_path};
@@ -270,20 +270,9 @@ pub(crate) fn query_node<T: DeserializeOwned>(client: &mut Client) -> anyhow::Re
 /// timeouts. Unlike [`connect`], this does not check which cluster answers.
 ///
 /// # Errors
-/// The lookup's error, or that of the last address. [`AccessDenied`] is returned without trying further addresses.
+/// The lookup's error, or that of the last address. A denial of access is returned without trying further addresses.
 pub fn try_each_address<T>(at: &str, query: impl Fn(Client) -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let mut last = anyhow::anyhow!("the name has no address");
-    for address in resolve(at)? {
-        match Client::open(at, address, tls::installed()).and_then(Client::log_in).and_then(&query) {
-            Ok(answer) => {
-                resolver().prefer(at, address);
-                return Ok(answer);
-            }
-            Err(error) if error.is::<AccessDenied>() => return Err(error),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
+    Client::open_each(at, tls::installed(), Limits::QUERIES, &|client| query(client.log_in()?))
 }
 
 /// Sends `RINGFORT <what>` and parses the reply as JSON. Its strings are [escaped](escape), because the commands print

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use ringfort_client::terminal::escape;
 use ringfort_resp::reply::Value;
-use ringfort_resp::{ErrorClass, write_command};
+use ringfort_resp::write_command;
 use ringfort_ring::PartitionId;
-use ringfort_toolkit::access::client::{AccessDenied, Client, not_permitted};
+use ringfort_toolkit::access::client::{Client, cluster_error_reply};
 use ringfort_toolkit::access::cluster::{Retry, connect_to};
 use ringfort_wire::backup::Request;
 use ringfort_wire::map::MapNode;
@@ -62,12 +61,6 @@ impl Node {
 
 /// Describes a reply that is not the expected one.
 pub(super) fn unexpected(reply: &Value) -> anyhow::Error {
-    let Some(text) = reply.as_error() else {
-        return anyhow::anyhow!("its reply is of another version of Ringfort");
-    };
-    match ErrorClass::of_text(text) {
-        ErrorClass::NoAuth => AccessDenied::NoPassword.into(),
-        ErrorClass::NoPerm => not_permitted(text),
-        _ => anyhow::anyhow!("it answers: {}", escape(text)),
-    }
+    let other_version = || anyhow::anyhow!("its reply is of another version of Ringfort");
+    reply.as_error().map_or_else(other_version, cluster_error_reply)
 }

@@ -7,13 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use ringfort_client::routes::{Pool, RouteTable, redirection};
 use ringfort_client::terminal::escape;
 use ringfort_client::tls;
 use ringfort_resp::reply::Value;
 use ringfort_resp::{ErrorClass, Rejection, write_command};
 use ringfort_ring::{ImpliedTags, SLOTS, Slot, unsharded_slot};
 use ringfort_store::DATABASES;
-use ringfort_toolkit::access::client::{AccessDenied, Client, Limits};
+use ringfort_toolkit::access::client::{AccessDenied, Client, Limits, error_reply};
 use ringfort_toolkit::access::cluster::{Retry, is_retryable};
 use ringfort_toolkit::access::find::{self, Target};
 use ringfort_wire::ClusterMap;
@@ -21,7 +22,6 @@ use ringfort_wire::ClusterMap;
 use crate::import::core::Info;
 use crate::import::{Access, Primary, Routing, Unavailable, databases, refusal, text_of, try_info, uptime};
 use crate::load::Slots;
-use crate::routes::{Pool, Routes, redirection};
 
 /// A node that is silent for this long has lost its partitions to others.
 const LIMITS: Limits = Limits::for_data(Duration::from_secs(10));
@@ -45,7 +45,7 @@ pub(crate) struct Side<'a> {
     pub(crate) deadline: Option<Duration>,
     connect: Connect<'a>,
     /// For each slot, the server to ask.
-    routes: Routes,
+    routes: RouteTable,
     pool: Pool<Connection>,
     /// Unless these are nodes, each server's `INFO server` at the first connection. It is empty if the user may not read it.
     infos: BTreeMap<usize, Info>,
@@ -93,9 +93,9 @@ impl Request {
 impl<'a> Side<'a> {
     /// The servers at these addresses, each with its slots. A proxy of Ringfort is one server with all slots.
     pub(crate) fn of_servers(name: &str, servers: Vec<(String, Slots)>, connect: Connect<'a>) -> Self {
-        let owner = |slot| servers.iter().position(|(_, slots)| slots.contains(slot)).unwrap_or(0);
-        let owners = (0..SLOTS).map(owner).collect();
-        let routes = Routes::new(servers.into_iter().map(|(address, _)| address).collect(), owners);
+        let owner = |slot| servers.iter().position(|(_, slots)| slots.contains(slot)).or(Some(0));
+        let addresses = servers.iter().map(|(address, _)| address.clone()).collect();
+        let routes = RouteTable::new(addresses, (0..SLOTS).map(owner));
         // No connection is closed early, because another one cannot always show that it reaches the same process.
         let pool = Pool::new(usize::MAX);
         Self {
@@ -152,7 +152,7 @@ impl<'a> Side<'a> {
     /// The cluster does not answer, or denies access.
     pub(crate) fn of_cluster(target: &Target) -> anyhow::Result<Self> {
         const NAME: &str = "the cluster";
-        let open = |address: &str| Client::open_host(address, tls::installed(), LIMITS)?.log_in();
+        let open = |address: &str| Client::open(address, tls::installed(), LIMITS)?.log_in();
         if let Some(at) = target.address()? {
             // HELLO needs no right.
             let hello = open(&at).and_then(|mut client| client.call(&["HELLO", "2"]));
@@ -180,7 +180,7 @@ impl<'a> Side<'a> {
                 all.extend((self.count(database)? != 0).then_some(database));
             }
         } else {
-            for address in &self.routes.addresses {
+            for address in self.routes.addresses() {
                 let mut retry = Retry::new(RETRY_TIMEOUT).start();
                 all.extend(loop {
                     match (self.connect)(address).and_then(databases).with_context(|| address.clone()) {
@@ -238,7 +238,7 @@ impl<'a> Side<'a> {
 
     /// The address of the server that gets the requests for a slot.
     pub(super) fn address(&self, slot: Slot) -> &str {
-        &self.routes.addresses[self.routes.owners[usize::from(slot.0)]]
+        &self.routes.addresses()[self.routes.server(slot.0.into())]
     }
 
     /// The slot by which a key is routed, unless this is a pool without twemproxy.
@@ -255,8 +255,8 @@ impl<'a> Side<'a> {
         if self.is_nodes() {
             return vec![u8::try_from(database).ok().and_then(unsharded_slot).unwrap_or(Slot(0))];
         }
-        let first_slot = |server| self.routes.owners.iter().position(|owner| *owner == server);
-        (0..self.routes.addresses.len()).filter_map(first_slot).map(|slot| Slot(slot as u16)).collect()
+        let first_slot = |server| self.routes.first_range_of(server);
+        (0..self.routes.addresses().len()).filter_map(first_slot).map(|slot| Slot(slot as u16)).collect()
     }
 
     pub(super) fn is_nodes(&self) -> bool {
@@ -308,12 +308,14 @@ impl<'a> Side<'a> {
         let mut is_answered = vec![false; requests.len()];
         let mut retry = Retry::new(RETRY_TIMEOUT).first_at_once();
         loop {
-            let mut by_server = BTreeMap::<usize, Vec<usize>>::new();
+            let mut by_server = vec![Vec::new(); self.routes.addresses().len()];
             for (at, request) in requests.iter().enumerate().filter(|(at, _)| !is_answered[*at]) {
-                by_server.entry(self.routes.owners[usize::from(request.slot.0)]).or_default().push(at);
+                by_server[self.routes.server(request.slot.0.into())].push(at);
             }
             let mut failure = None;
-            for (server, indices) in by_server {
+            for (server, indices) in
+                by_server.into_iter().enumerate().filter(|(_, indices)| !indices.is_empty())
+            {
                 let mut retried = Vec::new();
                 let sent =
                     self.exchange(server, database, requests, &indices, &mut |at, reply| match reply {
@@ -324,7 +326,7 @@ impl<'a> Side<'a> {
                         }
                     });
                 let Err(error) = self.reroute(server, sent, &retried) else { continue };
-                let error = error.context(self.routes.addresses[server].clone());
+                let error = error.context(self.routes.addresses()[server].clone());
                 match error.downcast_ref() {
                     Some(Refused::NoDatabase) => indices.iter().for_each(|at| is_answered[*at] = true),
                     None if !error.is::<AccessDenied>() => failure = Some(error),
@@ -355,13 +357,12 @@ impl<'a> Side<'a> {
             }
             for (slot, text) in retried {
                 let slot = usize::from(slot.0);
-                match redirection(text) {
-                    Some(address) => self.routes.redirect(slot, address),
-                    None => self.routes.avoid(slot..slot + 1, server),
+                if !redirection(text).is_some_and(|address| self.routes.redirect(slot..slot + 1, &address)) {
+                    self.routes.avoid(slot..slot + 1, server);
                 }
             }
         }
-        retried.first().map_or(sent, |(_, text)| anyhow::bail!("it answers: {}", escape(text)))
+        retried.first().map_or(sent, |(_, text)| Err(error_reply(text)))
     }
 
     /// Sends the requests with these indices to one server, once. After an error its connection is closed.
@@ -390,7 +391,7 @@ impl<'a> Side<'a> {
             for &at in &indices[..len] {
                 for _ in 1..requests[at].commands {
                     if let Value::Error(text) = client.read_reply()? {
-                        anyhow::bail!("it answers: {}", escape(&text));
+                        return Err(error_reply(&text));
                     }
                 }
                 let reply = client.read_reply()?;
@@ -400,14 +401,14 @@ impl<'a> Side<'a> {
             indices = &indices[len..];
             window = (len * REPLY_BYTES / reply_bytes).clamp(1, 8 * len);
         }
-        self.pool.put(server, Connection { client, selected: Some(database) });
+        self.pool.put(&self.routes.addresses()[server], Connection { client, selected: Some(database) });
         Ok(())
     }
 
     /// Takes or opens the connection to a server, and selects the database.
     fn take_connection(&mut self, server: usize, database: u64) -> anyhow::Result<Client> {
         let time_left = self.time_left()?;
-        let Connection { mut client, selected } = match self.pool.take(server) {
+        let Connection { mut client, selected } = match self.pool.take(&self.routes.addresses()[server]) {
             Some(connection) => connection,
             // Even in database 0, a node's SCAN skips other nodes' partitions unless RINGFORT SELECT precedes it.
             None => Connection { client: self.open(server)?, selected: (!self.is_nodes()).then_some(0) },
@@ -420,7 +421,7 @@ impl<'a> Side<'a> {
         let select: &[&str] =
             if self.is_nodes() { &["RINGFORT", "SELECT", &number, "0"] } else { &["SELECT", &number] };
         let Value::Error(text) = client.try_call(select)? else { return Ok(client) };
-        self.pool.put(server, Connection { client, selected });
+        self.pool.put(&self.routes.addresses()[server], Connection { client, selected });
         let message = format!("cannot select database {database}: {}", escape(&text));
         Err(match ErrorClass::of_text(&text) {
             ErrorClass::Rejected(Rejection::NoDatabase) => Refused::NoDatabase.into(),
@@ -430,7 +431,7 @@ impl<'a> Side<'a> {
     }
 
     fn open(&mut self, server: usize) -> anyhow::Result<Client> {
-        let mut client = (self.connect)(&self.routes.addresses[server])?;
+        let mut client = (self.connect)(&self.routes.addresses()[server])?;
         self.time_left()?.into_iter().for_each(|left| client.set_timeout(left));
         // Reading every key must not change which ones are evicted. Older servers lack the command.
         drop(client.try_call(&["CLIENT", "NO-TOUCH", "ON"])?);

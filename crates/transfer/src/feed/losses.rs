@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_client::Url;
-use ringfort_client::tls::{self, Connector};
+use ringfort_client::tls;
 use ringfort_resp::Value;
 use ringfort_store::DATABASES;
 use ringfort_toolkit::access::client::{Client, Limits};
@@ -23,7 +23,7 @@ use super::shared::{Setup, StreamOffset};
 use crate::checks::{KeyCounts, Omission, Omissions, Sample, Tolerance};
 use crate::compare::{Databases, Side};
 use crate::import::core::Info;
-use crate::import::has_sentinel;
+use crate::import::{Access, has_sentinel};
 use crate::load::Slots;
 
 /// Environment variable with the replica's password. Unlike a URL, other users of the machine cannot see it.
@@ -104,25 +104,14 @@ impl ReplicaFlags {
     }
 
     fn log_in(&self, url: &Url, limits: Limits) -> anyhow::Result<Client> {
-        let mut options = tls::Options::default();
-        (options.ca, options.cert, options.key) =
-            (self.replica_cacert.clone(), self.replica_cert.clone(), self.replica_key.clone());
-        anyhow::ensure!(
-            url.is_tls || options == tls::Options::default(),
-            "TLS needs a URL that starts with rediss://"
-        );
-        let tls = url.is_tls.then(|| Connector::new(&options)).transpose()?;
-        let mut client = Client::open_host(&url.address, tls.as_ref(), limits)?;
-        let password = url.password.as_deref().or(self.password.as_deref());
-        if url.user.is_some() || password.is_some() {
-            let login = [b"AUTH", url.user.as_deref().unwrap_or(b"default"), password.unwrap_or_default()];
-            // The error is not shown, because a server may quote the arguments.
-            anyhow::ensure!(
-                client.try_call(&login)?.as_error().is_none(),
-                "it refuses the user and password"
-            );
-        }
-        Ok(client)
+        let options = tls::Options {
+            ca: self.replica_cacert.clone(),
+            cert: self.replica_cert.clone(),
+            key: self.replica_key.clone(),
+            ..tls::Options::default()
+        };
+        let tls = options.connector(url.is_tls)?;
+        Access::with_password(url, self.password.clone(), tls.as_ref()).connect_with(&url.address, limits)
     }
 }
 
@@ -140,7 +129,7 @@ impl Replica {
     }
 
     fn without_login(address: SocketAddr, at: &StreamOffset) -> Option<Self> {
-        let client = Client::open(&address.to_string(), address, None).ok()?;
+        let client = Client::open(&address.to_string(), None, Limits::QUERIES).ok()?;
         let mut replica = Self::new(address.to_string(), client);
         replica.info(at).is_ok().then_some(replica)
     }
@@ -165,7 +154,7 @@ impl Replica {
         let databases: Vec<_> = (0..DATABASES).filter_map(pair).filter(has_keys).collect();
         let connect = move |address: &str| match &flags.replica {
             Some(url) => flags.log_in(&Url::parse(url)?, SAMPLE_LIMITS),
-            None => Client::open_host(address, None, SAMPLE_LIMITS),
+            None => Client::open(address, None, SAMPLE_LIMITS),
         };
         let replica =
             Side::of_servers("the replica", vec![(self.address.clone(), Slots(None))], Box::new(connect));

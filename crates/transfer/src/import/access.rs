@@ -1,17 +1,17 @@
 //! How to reach the servers of a source: their login and TLS. Each server of a pool may have its own.
 
+use std::ffi::OsString;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ringfort_client::terminal::escape;
 use ringfort_client::tls::{self, Connector};
 use ringfort_client::{Transport, Url};
 use ringfort_cluster::config::reason;
 use ringfort_resp::ErrorClass;
-use ringfort_toolkit::access::client::{Busy, Client, Limits};
+use ringfort_toolkit::access::client::{Busy, Client, Limits, error_reply};
 
 /// Environment variable with the source's password. Unlike a URL, other users of the machine cannot see it.
 const PASSWORD: &str = "RINGFORT_SOURCE_PASSWORD";
@@ -53,24 +53,28 @@ impl TlsFlags {
     /// # Errors
     /// The flags are invalid, or apply to no URL.
     pub(super) fn connector(&self, urls: &[Url]) -> anyhow::Result<Option<Connector>> {
-        let mut options = tls::Options::default();
-        (options.ca, options.cert) = (self.source_cacert.clone(), self.source_cert.clone());
-        (options.key, options.server_name) = (self.source_key.clone(), self.source_sni.clone());
-        let is_tls = urls.iter().any(|url| url.is_tls);
-        anyhow::ensure!(
-            is_tls || options == tls::Options::default(),
-            "TLS needs a URL that starts with rediss://"
-        );
-        Ok(is_tls.then(|| Connector::new(&options)).transpose()?)
+        let options = tls::Options {
+            ca: self.source_cacert.clone(),
+            cert: self.source_cert.clone(),
+            key: self.source_key.clone(),
+            server_name: self.source_sni.clone(),
+            chain: None,
+        };
+        Ok(options.connector(urls.iter().any(|url| url.is_tls))?)
     }
 }
 
 impl Access {
     pub(super) fn new(url: &Url, tls: Option<&Connector>) -> Self {
-        let from_environment = || std::env::var_os(PASSWORD).filter(|text| !text.is_empty());
+        let password = std::env::var_os(PASSWORD).filter(|text| !text.is_empty());
+        Self::with_password(url, password.map(OsString::into_vec), tls)
+    }
+
+    /// `password` counts unless the URL has one.
+    pub(crate) fn with_password(url: &Url, password: Option<Vec<u8>>, tls: Option<&Connector>) -> Self {
         Self {
             user: url.user.clone(),
-            password: url.password.clone().or_else(|| Some(from_environment()?.into_vec())),
+            password: url.password.clone().or(password),
             tls: tls.filter(|_| url.is_tls).cloned(),
         }
     }
@@ -95,7 +99,12 @@ impl Access {
 
     /// Like [`Access::connect`], but each call fails at once if the server is busy, and after seconds if it is silent.
     pub(super) fn connect_without_waiting(&self, address: &str) -> anyhow::Result<Client> {
-        let connection = self.open(address, SHORT_LIMITS)?;
+        self.connect_with(address, SHORT_LIMITS)
+    }
+
+    /// Like [`Access::connect`], but sends nothing if there is no login.
+    pub(crate) fn connect_with(&self, address: &str, limits: Limits) -> anyhow::Result<Client> {
+        let connection = self.open(address, limits)?;
         // A replica that loads or has lost its link may refuse PING, and can still be paused.
         if self.user.is_none() && self.password.is_none() {
             Ok(connection)
@@ -112,7 +121,7 @@ impl Access {
     /// `address` is `HOST:PORT`, or the path of a Unix socket from twemproxy's file.
     fn open(&self, address: &str, limits: Limits) -> anyhow::Result<Client> {
         if !address.starts_with('/') {
-            return Client::open_host(address, self.tls.as_ref(), limits);
+            return Client::open(address, self.tls.as_ref(), limits);
         }
         // A client only reads, writes and sets timeouts, which is the same for both kinds of socket.
         let transport =
@@ -136,7 +145,7 @@ impl Access {
             (Some(error), 1) if ErrorClass::of_text(error) == ErrorClass::NoAuth => {
                 anyhow::bail!("it needs a password: set {PASSWORD}")
             }
-            (Some(error), 1) => anyhow::bail!("it answers: {}", escape(error)),
+            (Some(error), 1) => Err(error_reply(error)),
             // A pool has one password, which some of its servers may not need.
             (Some(_), 2) if connection.call(&["PING"]).is_ok() => Ok(connection),
             (Some(_), _) => anyhow::bail!("it refuses the user and password"),

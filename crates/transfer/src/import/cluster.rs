@@ -291,10 +291,6 @@ fn open(proxy: &Running, id: u32) -> anyhow::Result<Client> {
     if let Some(Login { user, password, .. }) = Login::current() {
         connection.call(&ringfort_session::tool_login(&user, &password))?;
     }
-    connection.call(&["RINGFORT", "IMPORT", "WRITES", &id.to_string()])?;
-    // The setting `pipeline-order` could otherwise make each command wait for the one before.
-    connection.call(&["CLIENT", "ORDER", "KEY"])?;
-    // Under the setting `acknowledge leader`, an answered write could be lost when this proxy ends.
-    connection.call(&["CLIENT", "ACKNOWLEDGE", "MAJORITY"])?;
+    connection.prepare_for_writes(Some(id))?;
     Ok(connection)
 }

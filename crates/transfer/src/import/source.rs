@@ -2,13 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use ringfort_client::Url;
-use ringfort_client::terminal::escape;
-use ringfort_resp::reply::Value;
+use ringfort_client::routes::parse_cluster_slots;
 use ringfort_ring::SLOTS;
 use ringfort_toolkit::access::client::{Client, Closed};
 use ringfort_toolkit::terminal::progress::{Progress, Total};
@@ -258,9 +256,8 @@ impl Source {
         let Some(reply) = inspect::cluster_slots(connection)? else {
             return Ok(vec![self.first.clone()]);
         };
-        let rows: Option<Vec<_>> =
-            reply.elements().and_then(|rows| rows.iter().map(|row| self.slots_row(row)).collect());
-        let mut rows = rows.context("its reply to CLUSTER SLOTS is malformed")?;
+        let mut rows = parse_cluster_slots(&reply, &self.first.address)
+            .context("its reply to CLUSTER SLOTS is malformed")?;
         rows.sort_by_key(|(slots, _)| *slots.start());
         let (mut primaries, mut next) = (Vec::<Primary>::new(), 0);
         for (slots, address) in rows {
@@ -279,20 +276,6 @@ impl Source {
             "its cluster has more than {PRIMARIES_MAX} primaries"
         );
         Ok(primaries)
-    }
-
-    /// Parses a row of CLUSTER SLOTS into the slots and their primary's address.
-    fn slots_row(&self, row: &Value) -> Option<(RangeInclusive<u16>, String)> {
-        let [first, last, primary, ..] = row.elements()? else { return None };
-        let [host, port, ..] = primary.elements()? else { return None };
-        let slot = |number: &Value| u16::try_from(number.as_integer()?).ok().filter(|slot| *slot < SLOTS);
-        let host = match escape(str::from_utf8(host.as_bytes().unwrap_or_default()).ok()?) {
-            // A node that does not know its own host means the one by which it was reached.
-            host if host.is_empty() => self.first.address.rsplit_once(':')?.0.to_owned(),
-            host if host.contains(':') => format!("[{host}]"),
-            host => host,
-        };
-        Some((slot(first)?..=slot(last)?, format!("{host}:{}", port.as_integer()?)))
     }
 }
 

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ringfort_client::terminal::escape;
 use ringfort_resp::write_command;
+use ringfort_toolkit::access::client::error_reply;
 use ringfort_toolkit::access::find::query_json;
 use ringfort_toolkit::status::fetch_status_of;
 use ringfort_toolkit::terminal::output::bytes;
@@ -159,7 +159,7 @@ fn count_cluster(live: &Live<'_>, timeout: Duration) -> anyhow::Result<KeyCounts
     let counts = live.cluster.open().and_then(|mut connection| {
         let replies = connection.pipeline(&commands, 2 * databases.len(), timeout)?;
         if let Some(error) = replies.iter().find_map(|reply| reply.as_error()) {
-            anyhow::bail!("it answers: {}", escape(error));
+            return Err(error_reply(error));
         }
         let sizes = databases.iter().zip(replies.as_chunks::<2>().0);
         let counts = sizes

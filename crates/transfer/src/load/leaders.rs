@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
+use ringfort_client::routes::{Pool, RouteTable, redirection};
 use ringfort_client::terminal::escape;
 use ringfort_resp::reply::Value;
 use ringfort_resp::{ErrorClass, Rejection};
@@ -27,7 +28,6 @@ use ringfort_wire::ClusterMap;
 
 use super::commands::Batch;
 use crate::incarnations::Incarnations;
-use crate::routes::{Pool, Routes, redirection};
 
 /// How long one batch may keep failing. That outlasts an election, and the restart of a majority.
 pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -44,7 +44,7 @@ pub(super) struct Leaders {
     partitions: Mutex<PartitionCount>,
     pub(super) tags: ImpliedTags,
     /// For each partition, the node to try first.
-    routes: Mutex<Routes>,
+    routes: Mutex<RouteTable>,
     /// The import or restore whose mark new connections give their commands; `None` if they are those of a client.
     import_id: Mutex<Option<u32>>,
     /// Whether the work that all connections share has failed, so that no batch is sent any more.
@@ -118,9 +118,9 @@ impl Leaders {
         Ok(Self {
             partitions: Mutex::new(partitions),
             tags: Vec::from_iter(status.implied_tags.iter().map(|tag| tag.prefix.clone())).try_into()?,
-            routes: Mutex::new(Routes::new(
+            routes: Mutex::new(RouteTable::new(
                 status.nodes.iter().map(|node| node.client.clone()).collect(),
-                leaders.map(|leader| leader.unwrap_or(running)).collect(),
+                leaders.map(|leader| leader.or(Some(running))),
             )),
             import_id: Mutex::new(import_id),
             is_abandoned: AtomicBool::new(false),
@@ -133,7 +133,7 @@ impl Leaders {
 
     /// The client addresses of the nodes. That of the command line may belong to a node that dies during the load.
     pub(super) fn addresses(&self) -> Vec<String> {
-        self.routes.lock().addresses.clone()
+        self.routes.lock().addresses().to_vec()
     }
 
     /// Gives the connections that open from now on the mark of this restore.
@@ -183,14 +183,8 @@ impl Leaders {
         let field = |name| info.split(' ').find_map(|field| field.strip_prefix(name)).map(str::to_owned);
         let (id, addr) =
             field("id=").zip(field("addr=")).context("CLIENT INFO does not name the connection")?;
-        // The setting `pipeline-order` could otherwise make each command wait for the one before.
-        client.call(&["CLIENT", "ORDER", "KEY"])?;
-        // Under the setting `acknowledge leader`, a failover could lose a batch that has been answered.
-        client.call(&["CLIENT", "ACKNOWLEDGE", "MAJORITY"])?;
         let import_id = *self.import_id.lock();
-        if let Some(id) = import_id {
-            client.call(&["RINGFORT", "IMPORT", "WRITES", &id.to_string()])?;
-        }
+        client.prepare_for_writes(import_id)?;
         Ok(Connection { client, identity: [id, addr], partitions: 0 })
     }
 }
@@ -269,17 +263,16 @@ impl Connections {
             let is_abandoned = self.is_abandoned.load(Relaxed) || self.leaders.is_abandoned.load(Relaxed);
             anyhow::ensure!(!is_abandoned, "the load has failed");
             anyhow::ensure!(batch.count.is_none_or(|count| count == self.leaders.partitions()), HasSplit);
-            let node = self.leaders.routes.lock().owners[at];
-            let address = self.leaders.routes.lock().addresses[node].clone();
-            let error = match self.attempt(node, &address, batch) {
+            let node = self.leaders.routes.lock().server(at);
+            let address = self.leaders.routes.lock().addresses()[node].clone();
+            let error = match self.attempt(&address, batch) {
                 Ok(replies) => return Ok(replies),
                 Err(Failure::Final(error)) => return Err(error),
                 Err(Failure::Full(error)) if while_full.is_over() => return Err(error),
                 Err(Failure::Full(error)) => error,
                 Err(Failure::Moved(to)) => {
-                    let error = anyhow::anyhow!("{address} redirects to {to}");
-                    self.leaders.routes.lock().redirect(at, to);
-                    error
+                    self.leaders.routes.lock().redirect(at..at + 1, &to);
+                    anyhow::anyhow!("{address} redirects to {to}")
                 }
                 Err(Failure::Retryable(error)) => {
                     self.leaders.routes.lock().avoid(at..at + 1, node);
@@ -296,12 +289,12 @@ impl Connections {
     }
 
     /// Sends a batch once.
-    fn attempt(&mut self, node: usize, address: &str, batch: &Batch) -> Result<Vec<Value>, Failure> {
+    fn attempt(&mut self, address: &str, batch: &Batch) -> Result<Vec<Value>, Failure> {
         let failed = |error: anyhow::Error| match error.is::<AccessDenied>() {
             true => Failure::Final(error),
             false => Failure::Retryable(error.context(address.to_owned())),
         };
-        let mut connection = match self.pool.take(node) {
+        let mut connection = match self.pool.take(address) {
             Some(connection) => connection,
             None => self.leaders.connect(address).map_err(failed)?,
         };
@@ -346,7 +339,7 @@ impl Connections {
                 return Err(Failure::Final(HasSplit.into()));
             }
         }
-        self.pool.put(node, connection);
+        self.pool.put(address, connection);
         failure.map_or(Ok(replies), Err)
     }
 }

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 
 use super::identity::{Answer, Origin, OtherCluster, choose, is_chosen};
 use super::{IS_IT_RUNNING, address_of, in_parallel, installed, query_json, resolve, try_each_address};
-use crate::access::client::{AccessDenied, Client, not_permitted};
+use crate::access::client::{AccessDenied, Client, Limits, not_permitted};
 use crate::access::meta_group::{MetaGroup, PeerPortsUnreachable};
 use crate::terminal::output::err;
 
@@ -288,7 +288,7 @@ fn explain(file: &str, failures: &[(Process, anyhow::Error)]) -> anyhow::Error {
 
 /// Says what to check about an address that has given no map. Starting a cluster does not help if something listens there.
 fn advice(at: &str) -> &'static str {
-    if resolve(at).unwrap_or_default().into_iter().any(|address| Client::open(at, address, None).is_ok()) {
+    if Client::open(at, None, Limits::QUERIES).is_ok() {
         match tls::installed() {
             Some(_) => {
                 "a process listens there: check --cacert and --cert, and that it was restarted since TLS was set up"
