@@ -125,8 +125,7 @@ impl Progress {
             (false, true) => (Form::Bar, 100),
             (false, false) => (Form::Lines, 5000),
         };
-        let (counts, phase) = Default::default();
-        let shared = Arc::new(Shared { form, stdout, counts, phase });
+        let shared = Arc::new(Shared { form, stdout, counts: Arc::default(), phase: Mutex::default() });
         let ((stop, stopped), reported) = (mpsc::channel(), shared.clone());
         let reporter = std::thread::Builder::new().name("progress".to_owned()).spawn(move || {
             while stopped.recv_timeout(Duration::from_millis(interval_ms)) == Err(RecvTimeoutError::Timeout) {

@@ -96,8 +96,16 @@ impl Databases {
 
 impl<'a> Comparison<'a> {
     pub(crate) fn new(other: Side<'a>, cluster: Side<'a>, options: Options) -> Self {
-        let (compared, skipped, dropped, lacks, bytes, paced_until) = Default::default();
-        Self { sides: [other, cluster], options, compared, skipped, dropped, lacks, bytes, paced_until }
+        Self {
+            sides: [other, cluster],
+            options,
+            compared: 0,
+            skipped: 0,
+            dropped: 0,
+            lacks: Default::default(),
+            bytes: 0,
+            paced_until: Duration::ZERO,
+        }
     }
 
     /// Compares these databases, and passes each key that is not equal to `report`.

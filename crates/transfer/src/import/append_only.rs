@@ -93,7 +93,8 @@ pub fn load(
         };
     }
     live.cluster.promote()?;
-    let [commands, skipped] = [&live.commands, &live.skipped].map(|count| grouped(count.load(SeqCst)));
+    let [commands, skipped] =
+        [&live.counts.commands, &live.counts.skipped].map(|count| grouped(count.load(SeqCst)));
     progress
         .finish(&format!("commands of the append-only file: {commands} read, {skipped} skipped"), json!({}));
     Ok(left_out)

@@ -83,7 +83,7 @@ impl<'a> Applier<'a> {
     pub(super) fn run(mut self, stream: &'a Stream) -> anyhow::Result<()> {
         let started = uptime();
         match self.follow(stream) {
-            Err(error) if error.is::<NeedsCopy>() && !self.live.is_promoted() => {
+            Err(error) if error.is::<NeedsCopy>() && !self.live.promotion.is_done() => {
                 anyhow::ensure!(
                     !self.live.args.load.merge,
                     "{error:#}; that takes a new copy, which --merge forbids"
@@ -118,7 +118,7 @@ impl<'a> Applier<'a> {
         }
         self.feed.set_complete_until(stream.start.source_ms);
         let (mut saved, mut saved_at) = (stream.start, uptime());
-        while !self.live.is_over() {
+        while !self.live.threads.is_over() {
             // A stream that has ended is still applied to its end, in case the new copy is refused.
             let has_ended = stream.has_ended.load(SeqCst);
             let len = match stream.spool().read(&mut buffer, READ_WAIT) {
@@ -144,7 +144,7 @@ impl<'a> Applier<'a> {
             }
             *stream.examined.lock().get_or_insert(stream.start.offset) += len as u64;
             // From the cut-over on, commands are passed over. If it then fails, a restart must apply them.
-            if uptime() >= saved_at + CHECKPOINT_INTERVAL && !self.live.is_promoted() {
+            if uptime() >= saved_at + CHECKPOINT_INTERVAL && !self.live.promotion.is_done() {
                 self.live.check_no_known_loss(self.feed)?;
                 if std::mem::replace(&mut saved, checkpoint) != checkpoint {
                     self.live.save_checkpoint(stream, checkpoint)?;
@@ -169,7 +169,7 @@ impl<'a> Applier<'a> {
                 // From the cut-over on, commands are only counted.
                 refusals
                     .iter()
-                    .filter(|_| !live.is_promoted())
+                    .filter(|_| !live.promotion.is_done())
                     .try_for_each(|refusal| self.refuse(refusal))?;
                 if modules.bloom_defaults.is_none() {
                     self.warn_of_filters(actions);
@@ -177,7 +177,7 @@ impl<'a> Applier<'a> {
             }
         }
         commands.retain(|command| !command.actions.is_empty());
-        while !live.with_writes(Writes::begin_batch) {
+        while !live.promotion.with_writes(Writes::begin_batch) {
             pause(MOMENT);
         }
         self.pool = Batch::begin(live, live.index_of(self.feed));
@@ -185,7 +185,7 @@ impl<'a> Applier<'a> {
         if let Some(batch) = self.pool.take() {
             outcome = batch.end(outcome);
         }
-        live.with_writes(Writes::end_batch);
+        live.promotion.with_writes(Writes::end_batch);
         outcome
     }
 
@@ -212,10 +212,10 @@ impl<'a> Applier<'a> {
 
     fn apply_batch(&mut self, commands: Vec<StreamCommand>, source_ms: u64) -> anyhow::Result<()> {
         let live = self.live;
-        if live.with_writes(|writes| writes.is_counting()) {
+        if live.promotion.with_writes(|writes| writes.is_counting()) {
             count_writes(live, self.feed, &commands)?;
         }
-        if live.is_promoted() {
+        if live.promotion.is_done() {
             return Ok(());
         }
         let len = commands.len() as u64;
@@ -230,7 +230,7 @@ impl<'a> Applier<'a> {
         }
         translated?;
         self.feed.set_complete_until(source_ms);
-        live.commands.fetch_add(len, SeqCst);
+        live.counts.commands.fetch_add(len, SeqCst);
         self.feed.keys.fetch_max(len.min(1), SeqCst);
         Ok(())
     }
@@ -327,7 +327,7 @@ impl<'a> Applier<'a> {
     /// Passes over a write outside the primary's slots. No client sees its result, unless the slot is moving here.
     fn leave_out(&mut self, write: &Write) -> anyhow::Result<()> {
         self.misplaced += 1;
-        self.live.left_out.keys.fetch_add(1, SeqCst);
+        self.live.counts.omitted_keys.fetch_add(1, SeqCst);
         // The cut-over checks the slots in any case. These checks only end a doomed import sooner.
         let source = self.live.source;
         if self.misplaced.is_power_of_two()

@@ -51,6 +51,8 @@ pub(super) struct Cluster {
     place_locks: Vec<Mutex<()>>,
     /// The connection for reading and changing the map.
     control: Mutex<Client>,
+    /// Connections that no thread uses now.
+    idle: Mutex<Vec<Client>>,
 }
 
 impl Cluster {
@@ -97,6 +99,7 @@ impl Cluster {
             partitions: map.partitions,
             place_locks: map.partitions.iter().map(|_| Mutex::new(())).collect(),
             control: Mutex::new(control),
+            idle: Mutex::default(),
         })
     }
 
@@ -232,6 +235,25 @@ impl Cluster {
     /// The cluster fails for long.
     pub(super) fn update_map(&self) -> anyhow::Result<()> {
         self.change(&["ACKNOWLEDGE", &NO_IMPORT.to_string()])
+    }
+
+    /// Calls `work` with a connection to the cluster.
+    ///
+    /// # Errors
+    /// The system refuses a connection, or `work` fails.
+    pub(super) fn with_connection<T>(
+        &self,
+        work: impl FnOnce(&mut Client) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let mut connection = self.take_connection()?;
+        work(&mut connection).inspect(|_| self.idle.lock().push(connection))
+    }
+
+    fn take_connection(&self) -> anyhow::Result<Client> {
+        // The cluster's setting `timeout` may have closed a connection that was idle.
+        let idle = self.idle.lock().pop();
+        let idle = idle.and_then(|mut connection| connection.call(&["PING"]).is_ok().then_some(connection));
+        idle.map_or_else(|| self.open(), Ok)
     }
 
     /// The proxy's map.

@@ -38,7 +38,7 @@ impl Live<'_> {
     /// The folder cannot be written.
     pub(super) fn watch_cluster(&self) -> anyhow::Result<()> {
         let mut due = uptime();
-        while !self.is_over() {
+        while !self.threads.is_over() {
             if uptime() >= due && self.cluster.databases() != 0 {
                 drop(self.try_check_cluster()?);
                 due = uptime() + INTERVAL;

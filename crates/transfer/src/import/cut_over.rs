@@ -72,10 +72,10 @@ fn promote(
     let databases = live.cluster.databases();
     live.promote()?;
     live.pool.iter().for_each(|pool| pool.report_dropped(Duration::ZERO));
-    live.check_no_late_writes()?;
+    live.promotion.check_no_late_writes()?;
     let pause_ms = paused_at.map(|at| (uptime() - at).as_millis() as u64);
     let pause = pause_ms.map_or_else(String::new, |ms| format!("; the cut-over paused writes for {ms} ms"));
-    let except = match live.skipped.load(SeqCst) {
+    let except = match live.counts.skipped.load(SeqCst) {
         0 => String::new(),
         skipped => format!(" except {} that were skipped", grouped(skipped)),
     };
@@ -91,7 +91,7 @@ fn promote(
 
 fn restore_libraries(live: &Live<'_>) -> anyhow::Result<()> {
     live.pool.iter().try_for_each(Pool::check_libraries)?;
-    live.with_connection(|connection| live.libraries.lock().restore_missing(live, connection))
+    live.cluster.with_connection(|connection| live.libraries.lock().restore_missing(live, connection))
 }
 
 impl<'a> Shell<'a> {
@@ -102,8 +102,8 @@ impl<'a> Shell<'a> {
         let mut answer = Ok(Answer::Done);
         loop {
             // While this is locked, the watching thread cannot refuse a cut-over that the step completes.
-            let requested = live.requested.try_lock();
-            let action = live.with_writes(|writes| {
+            let requested = live.promotion.requested.try_lock();
+            let action = live.promotion.with_writes(|writes| {
                 let streams: Vec<_> = live.feeds.iter().map(Feed::view).collect();
                 core.step(
                     answer,
@@ -120,8 +120,8 @@ impl<'a> Shell<'a> {
     fn carry_out(&mut self, action: Action) -> anyhow::Result<Answer> {
         let live = self.live;
         match action {
-            Action::Sleep(time) => live.wait_for(time)?,
-            Action::Wait => live.wait_for(MOMENT)?,
+            Action::Sleep(time) => live.threads.wait_for(time)?,
+            Action::Wait => live.threads.wait_for(MOMENT)?,
             Action::WaitForBatches => pause(MOMENT),
             Action::CheckCluster => verify::check_cluster(live)?,
             Action::CheckNoRecovery(refusal) => {
@@ -150,7 +150,7 @@ impl<'a> Shell<'a> {
             }
             Action::ReadOffsets => {
                 let offsets = self.each(|set| Ok((set.offset()?, set.primary.info.clone())))?;
-                return live.check_threads().map(|()| Answer::Offsets(offsets));
+                return live.threads.check().map(|()| Answer::Offsets(offsets));
             }
             Action::FindReplicas { will_pause } => _ = self.each(|set| set.find_replicas(will_pause))?,
             Action::CheckReplicas => _ = self.each(Members::check_replicas)?,
@@ -167,7 +167,7 @@ impl<'a> Shell<'a> {
             Action::ConnectFeed => self.first_site = Some(FirstSite::connect(live)?),
             Action::ReadFeedOffset => {
                 let offset = self.first_site().offset(live)?;
-                return live.check_threads().map(|()| Answer::Offsets(vec![offset]));
+                return live.threads.check().map(|()| Answer::Offsets(vec![offset]));
             }
             Action::Fence => self.first_site().fence()?,
             Action::CompareWithFeed => self.omissions = self.first_site().compare(live)?,

@@ -33,18 +33,21 @@ pub(super) fn count_writes(
             [Action::Write(write)] if ask_ttl(live, write, &mut questions).is_some() => {
                 asked.push(Deletion { offset: command.offset, what: write.describe() });
             }
-            [Action::Write(write), ..] => live.with_writes(|writes| writes.count(&write.describe())),
-            _ => live.with_writes(|writes| writes.count("a command")),
+            [Action::Write(write), ..] => {
+                live.promotion.with_writes(|writes| writes.count(&write.describe()))
+            }
+            _ => live.promotion.with_writes(|writes| writes.count("a command")),
         }
     }
     if asked.is_empty() {
         return Ok(());
     }
-    let replies = live.with_connection(|connection| connection.exchange(&questions, 2 * asked.len()))?;
+    let replies =
+        live.cluster.with_connection(|connection| connection.exchange(&questions, 2 * asked.len()))?;
     let primary = live.index_of(feed);
     for (deletion, [selected, ttl]) in asked.into_iter().zip(replies.as_chunks::<2>().0) {
         if selected.as_error().is_some() || !is_due(ttl) {
-            live.with_writes(|writes| writes.add_deletion(primary, deletion));
+            live.promotion.with_writes(|writes| writes.add_deletion(primary, deletion));
         }
     }
     Ok(())

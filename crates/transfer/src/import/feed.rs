@@ -84,18 +84,17 @@ pub(super) struct NeedsCopy(pub(super) String);
 
 impl<'a> Feed<'a> {
     pub(super) fn new(primary: &'a Primary) -> Self {
-        let (copy, is_applying, broken_us, keys, needed_copies) = Default::default();
         let stream = Mutex::new(Arc::new(Stream { has_ended: true.into(), ..Stream::default() }));
         let servers = ReplicaSet::new(&primary.address);
         Self {
             primary,
             servers,
             stream,
-            copy,
-            is_applying,
-            broken_us,
-            keys,
-            needed_copies,
+            copy: Mutex::default(),
+            is_applying: AtomicBool::new(false),
+            broken_us: Mutex::default(),
+            keys: AtomicU64::new(0),
+            needed_copies: AtomicU64::new(0),
             complete_until_ms: Mutex::default(),
             reached_ms: Mutex::default(),
             history: Mutex::default(),

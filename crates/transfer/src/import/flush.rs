@@ -35,7 +35,7 @@ type IsOwn<'a> = &'a dyn Fn(&[u8]) -> bool;
 /// The cluster refuses, or fails for long.
 pub(super) fn run(live: &Live<'_>, database: u8, own: &Slots) -> anyhow::Result<()> {
     let is_own = |key: &[u8]| own.serves(key);
-    live.with_connection(|connection| {
+    live.cluster.with_connection(|connection| {
         connection.call(&["SELECT", &database.to_string()])?;
         if live.source.primaries.len() == 1 {
             return repeat(connection, &[b"FLUSHDB"]).map(drop);
@@ -59,7 +59,7 @@ pub(super) fn run(live: &Live<'_>, database: u8, own: &Slots) -> anyhow::Result<
 
 /// Like [`run`], for a server of a pool, which may have keys in any slot.
 pub(super) fn of_pool(live: &Live<'_>, database: u8, is_own: IsOwn<'_>) -> anyhow::Result<()> {
-    live.with_connection(|connection| {
+    live.cluster.with_connection(|connection| {
         connection.call(&["SELECT", &database.to_string()])?;
         if live.loader.implied_tags().only_slot(database).is_some() {
             return empty_unsharded(connection, is_own);

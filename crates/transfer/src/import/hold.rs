@@ -63,11 +63,11 @@ pub(super) fn run<'a>(
         }
     }
     promoted?;
-    live.check_no_late_writes()?;
+    live.promotion.check_no_late_writes()?;
     held.into_iter().collect::<anyhow::Result<()>>()?;
     // The failure of another thread has not ended the hold, but still fails the import.
-    live.check_threads()?;
-    let [commands, skipped] = [&live.commands, &live.skipped].map(|count| count.load(SeqCst));
+    live.threads.check()?;
+    let [commands, skipped] = [&live.counts.commands, &live.counts.skipped].map(|count| count.load(SeqCst));
     let mut text = format!("followed {}", counted(commands, "command", "commands"));
     text.extend((skipped != 0).then(|| format!(", of which {} were skipped", grouped(skipped))));
     let has_released = holds.iter().any(|hold| hold.core.infos().any(|info| info.is_none()));
@@ -94,8 +94,9 @@ impl<'a> Shell<'a> {
 
     fn run(&mut self, end: &OnceLock<Duration>) -> anyhow::Result<()> {
         let Self { live, feed, .. } = *self;
-        while let Some(action) =
-            live.with_writes(|writes| self.core.step(uptime(), end.get().copied(), &feed.view(), writes))?
+        while let Some(action) = live
+            .promotion
+            .with_writes(|writes| self.core.step(uptime(), end.get().copied(), &feed.view(), writes))?
         {
             match action {
                 HoldAction::Wait => {
@@ -143,7 +144,7 @@ impl<'a> Shell<'a> {
         let servers = self.servers.iter_mut().zip(self.core.infos());
         let mut servers: Vec<_> = servers.filter_map(|(held, info)| Some((held, info?))).collect();
         let renewals = for_all(&mut servers, |(held, before)| held.renew(live, feed, before, is_paused));
-        live.with_writes(|writes| self.core.handle_renewals(renewals, &feed.view(), writes));
+        live.promotion.with_writes(|writes| self.core.handle_renewals(renewals, &feed.view(), writes));
     }
 
     /// Ends the hold of the servers whose data has been replaced by that of this cluster.

@@ -50,7 +50,7 @@ fn stale_us(reached_ms: Option<u64>, now_ms: u64) -> u64 {
 pub(super) fn report(live: &Live<'_>) -> anyhow::Result<()> {
     let state = live.state.map_or(live.cluster.id, |state| state.saved().number);
     let mut due = uptime();
-    while !live.is_over() {
+    while !live.threads.is_over() {
         if uptime() >= due && live.cluster.databases() != 0 {
             due = uptime() + REPORT_INTERVAL;
             let map = live.cluster.map()?;

@@ -4,22 +4,24 @@
 //! [looks out for a failover](super::replica_set). One more shows the lag and watches the map for `ringfort promote`. The main
 //! thread loads the copies and cuts over.
 
+mod promotion;
+mod threads;
+
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::thread::Scope as Threads;
+use std::thread::Scope as ThreadScope;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_store::DATABASES;
-use ringfort_toolkit::access::client::Client;
 use ringfort_toolkit::process::pause;
 use ringfort_toolkit::status::following::{databases_named, set_of};
-use ringfort_toolkit::terminal::output::{bytes, counted, grouped};
+use ringfort_toolkit::terminal::output::{bytes, counted};
 use ringfort_toolkit::terminal::progress::{Progress, Total};
 use ringfort_wire::following::databases_in;
 use serde_json::json;
@@ -36,10 +38,11 @@ use super::receive::Receiver;
 use super::source::Source;
 use super::source_history::{self, SourceLoss};
 use super::state::State;
-use super::verify::LeftOut;
 use super::{Args, cut_over, receive, reload, replica_set};
-use crate::import::core::cut_over::{POLL, Plan as CutOverPlan, Refusal, Writes};
+use crate::import::core::cut_over::{POLL, Plan as CutOverPlan, Refusal};
 use crate::load::{self, Expired, Filter, Input, Loader, Plan, Scope};
+use promotion::PromotionState;
+use threads::Threads;
 
 /// Time between two looks at what other threads have done.
 pub(super) const MOMENT: Duration = Duration::from_millis(2);
@@ -66,21 +69,22 @@ pub(super) struct Live<'a> {
     /// For each database of the cluster that is ready for the stream, the source's database. The lock is held while a
     /// database is being prepared.
     pub(super) sources: Mutex<[Option<u64>; DATABASES as usize]>,
-    /// Connections to the cluster that no thread uses now.
-    idle: Mutex<Vec<Client>>,
-    /// Commands of the stream that were applied, and that were skipped.
+    pub(super) counts: Counts,
+    pub(super) promotion: PromotionState<'a>,
+    pub(super) threads: Threads,
+}
+
+/// What an import has applied, and what it has left out on purpose.
+#[derive(Default)]
+pub(super) struct Counts {
+    /// Commands of the stream that were applied.
     pub(super) commands: AtomicU64,
+    /// Commands of the stream that were skipped.
     pub(super) skipped: AtomicU64,
-    pub(super) left_out: LeftOut,
-    writes: Mutex<Writes>,
-    /// Whether the first copies are loaded.
-    has_followed: AtomicBool,
-    /// What `ringfort promote` waits for. Locked while the map is read or changed for that, so that no request outlives its refusal.
-    pub(super) requested: Mutex<Option<Promotion>>,
-    is_over: AtomicBool,
-    /// The first error of any thread.
-    error: Mutex<Option<anyhow::Error>>,
-    has_failed: Condvar,
+    /// An upper bound on the unsupported keys of the copies, and on the keys outside their primaries' slots.
+    pub(super) omitted_keys: AtomicU64,
+    /// Whether an earlier process may have skipped something.
+    pub(super) is_incomplete: AtomicBool,
 }
 
 /// Runs a live import until its cut-over has been held for long enough.
@@ -94,9 +98,9 @@ pub(super) fn run(
     progress: &Progress,
 ) -> anyhow::Result<()> {
     let live = connect(args, source, state, progress)?;
-    let outcome = std::thread::scope(|threads| {
-        let outcome = live.import(threads);
-        live.is_over.store(true, SeqCst);
+    let outcome = std::thread::scope(|scope| {
+        let outcome = live.import(scope);
+        live.threads.end();
         outcome
     });
     outcome.map_err(|error| live.explain(&error))?;
@@ -136,8 +140,6 @@ pub(super) fn connect<'a>(
     if args.load.merge {
         progress.warn("with --merge, a key that the source creates later is changed on top of the cluster's key of that name");
     }
-    let (sources, idle, commands, skipped, writes) = Default::default();
-    let (has_followed, requested, is_over, error, has_failed) = Default::default();
     Ok(Live {
         args,
         source,
@@ -152,60 +154,59 @@ pub(super) fn connect<'a>(
         claims: Mutex::new(claims),
         libraries: Mutex::default(),
         filter,
-        sources,
-        idle,
-        commands,
-        skipped,
-        left_out: LeftOut::default(),
-        writes,
-        has_followed,
-        requested,
-        is_over,
-        error,
-        has_failed,
+        sources: Mutex::default(),
+        counts: Counts::default(),
+        promotion: PromotionState::new(progress),
+        threads: Threads::default(),
     })
 }
 
 impl<'a> Live<'a> {
-    fn import<'s>(&'s self, threads: &'s Threads<'s, '_>) -> anyhow::Result<()> {
+    fn import<'s>(&'s self, scope: &'s ThreadScope<'s, '_>) -> anyhow::Result<()> {
         // The import is listed already, and others would take it for dead if it did not answer during the copy.
-        self.spawn(threads, || self.watch())?;
-        self.spawn(threads, || lag::report(self))?;
+        self.spawn(scope, Box::new(|| self.watch()))?;
+        self.spawn(scope, Box::new(|| lag::report(self)))?;
         let mut announced = if self.take_over()? { None } else { Some(self.announce()?) };
-        self.spawn(threads, || self.watch_cluster())?;
+        self.spawn(scope, Box::new(|| self.watch_cluster()))?;
         if self.source.is_feed() {
-            self.spawn(threads, || source_history::follow_state_ids(self))?;
+            self.spawn(scope, Box::new(|| source_history::follow_state_ids(self)))?;
         }
         self.progress.phase("receiving", Total::Unknown);
         if let Some(offset) = self.feeds[0].applied() {
-            self.left_out.is_unknown.store(self.args.load.skip_unsupported, SeqCst);
-            self.start_applying(threads, &self.feeds[0], self.feeds[0].stream())?;
+            self.counts.is_incomplete.store(self.args.load.skip_unsupported, SeqCst);
+            self.start_applying(scope, &self.feeds[0], self.feeds[0].stream())?;
             self.say_following(&format!("continuing at offset {offset}"), 0);
         }
         for feed in &self.feeds {
-            self.spawn(threads, move || Receiver::new(self.source, feed, self.progress, Some(self)).run())?;
-            self.spawn(threads, move || {
-                replica_set::monitor(self, feed);
-                Ok(())
-            })?;
+            self.spawn(
+                scope,
+                Box::new(move || Receiver::new(self.source, feed, self.progress, Some(self)).run()),
+            )?;
+            self.spawn(
+                scope,
+                Box::new(move || {
+                    replica_set::monitor(self, feed);
+                    Ok(())
+                }),
+            )?;
         }
         loop {
             // The first copies are loaded together.
             let wanted = if announced.is_some() { self.feeds.len() } else { 1 };
             let can_load = || self.feeds.iter().filter(|feed| feed.can_load()).count() >= wanted;
             let mut promotion = None;
-            self.wait_until(|| {
+            self.threads.wait_until(|| {
                 if self.needs_copy() && self.progress.is_in("following") {
                     self.progress.phase("receiving", Total::Unknown);
                 }
                 // The watching thread keeps the lock while the cluster is away.
-                promotion = self.requested.try_lock().and_then(|requested| *requested);
+                promotion = self.promotion.requested.try_lock().and_then(|requested| *requested);
                 promotion.take_if(|promotion| *promotion == Promotion::Planned && self.needs_copy());
                 can_load() || promotion.is_some()
             })?;
             let plan = match promotion {
                 _ if can_load() => {
-                    self.load(threads, announced.take())?;
+                    self.load(scope, announced.take())?;
                     continue;
                 }
                 None => continue,
@@ -215,7 +216,7 @@ impl<'a> Live<'a> {
             };
             let Err(error) = cut_over::run(self, plan) else { return Ok(()) };
             let Some(&refusal) = error.downcast_ref() else { return Err(error) };
-            self.refuse(&mut self.requested.lock(), refusal, &error)?;
+            self.refuse(&mut self.promotion.requested.lock(), refusal, &error)?;
         }
     }
 
@@ -263,7 +264,7 @@ impl<'a> Live<'a> {
     /// are the first copies.
     fn load<'s>(
         &'s self,
-        threads: &'s Threads<'s, '_>,
+        scope: &'s ThreadScope<'s, '_>,
         announced: Option<BTreeSet<u64>>,
     ) -> anyhow::Result<()> {
         let ready = self.feeds.iter().filter(|feed| feed.can_load());
@@ -284,7 +285,7 @@ impl<'a> Live<'a> {
             }
             None => reload::prepare(self, &copies, &mut files)?,
         };
-        self.left_out.keys.fetch_add(plan.survey.omitted_keys(), SeqCst);
+        self.counts.omitted_keys.fetch_add(plan.survey.omitted_keys(), SeqCst);
         self.loader.set_up_memory(&plan)?;
         self.progress.phase("loading", Total::Keys(plan.survey.keys()));
         let keys = files.into_iter().map(|file| self.loader.load(file)).sum::<anyhow::Result<u64>>()?;
@@ -295,7 +296,7 @@ impl<'a> Live<'a> {
         for ((feed, copy), keys) in copies.into_iter().zip(&plan.survey.keys_by_file) {
             feed.keys.store(*keys, SeqCst);
             self.end_load(feed, &copy.stream)?;
-            self.start_applying(threads, feed, copy.stream)?;
+            self.start_applying(scope, feed, copy.stream)?;
         }
         self.say_following(
             &format!("copied {}{}", plan.survey.contents(keys), plan.overwritten_clause()),
@@ -306,23 +307,26 @@ impl<'a> Live<'a> {
 
     fn start_applying<'s>(
         &'s self,
-        threads: &'s Threads<'s, '_>,
+        scope: &'s ThreadScope<'s, '_>,
         feed: &'s Feed<'a>,
         stream: Arc<Stream>,
     ) -> anyhow::Result<()> {
         feed.is_applying.store(true, SeqCst);
         stream.is_loaded.store(true, SeqCst);
-        self.spawn(threads, move || {
-            let failed = || format!("cannot follow the source {}", feed.servers.primary());
-            Applier::new(self, feed).run(&stream).with_context(failed)?;
-            feed.is_applying.store(false, SeqCst);
-            Ok(())
-        })
+        self.spawn(
+            scope,
+            Box::new(move || {
+                let failed = || format!("cannot follow the source {}", feed.servers.primary());
+                Applier::new(self, feed).run(&stream).with_context(failed)?;
+                feed.is_applying.store(false, SeqCst);
+                Ok(())
+            }),
+        )
     }
 
     /// Says that the import follows, after `what` it has done and the `keys` that it has copied.
     fn say_following(&self, what: &str, keys: u64) {
-        self.has_followed.store(true, SeqCst);
+        self.promotion.has_followed.store(true, SeqCst);
         self.progress.phase("following", Total::Unknown);
         let named = databases_named(self.cluster.databases());
         let text = format!("{what}; following the source in {named}: `ringfort promote` cuts over");
@@ -404,48 +408,16 @@ impl<'a> Live<'a> {
         Ok(Some(database))
     }
 
-    /// Calls `work` with a connection to the cluster.
-    ///
-    /// # Errors
-    /// The system refuses a connection, or `work` fails.
-    pub(super) fn with_connection<T>(
-        &self,
-        work: impl FnOnce(&mut Client) -> anyhow::Result<T>,
-    ) -> anyhow::Result<T> {
-        // The cluster's setting `timeout` may have closed a connection that was idle.
-        let idle = self.idle.lock().pop();
-        let idle = idle.and_then(|mut connection| connection.call(&["PING"]).is_ok().then_some(connection));
-        let mut connection = idle.map_or_else(|| self.cluster.open(), Ok)?;
-        let outcome = work(&mut connection)?;
-        self.idle.lock().push(connection);
-        Ok(outcome)
-    }
-
     /// Passes over a command of the stream that cannot be applied, for the reason `what`.
     ///
     /// # Errors
     /// `--skip-unsupported` is not given.
     pub(super) fn skip(&self, what: &str) -> anyhow::Result<()> {
         anyhow::ensure!(self.args.load.skip_unsupported, "{what}; --skip-unsupported would leave that out");
-        if self.skipped.fetch_add(1, SeqCst) < LISTED_MAX {
+        if self.counts.skipped.fetch_add(1, SeqCst) < LISTED_MAX {
             self.progress.warn(&format!("skipped: {what}"));
         }
         Ok(())
-    }
-
-    /// Calls `work`, which must not wait, and prints the late writes that it has found.
-    pub(super) fn with_writes<T>(&self, work: impl FnOnce(&mut Writes) -> T) -> T {
-        let mut writes = self.writes.lock();
-        let outcome = work(&mut writes);
-        let warnings = writes.take_warnings();
-        drop(writes);
-        warnings.iter().for_each(|warning| self.progress.warn(warning));
-        outcome
-    }
-
-    /// Whether the streams must change nothing any more.
-    pub(super) fn is_promoted(&self) -> bool {
-        self.writes.lock().is_stopped()
     }
 
     pub(super) fn index_of(&self, feed: &Feed<'_>) -> usize {
@@ -454,18 +426,8 @@ impl<'a> Live<'a> {
 
     /// Prints the last line of an import that has succeeded.
     pub(super) fn finish(&self, text: &str) {
-        let counts = json!({ "commands": self.commands.load(SeqCst), "skipped": self.skipped.load(SeqCst) });
+        let counts = json!({ "commands": self.counts.commands.load(SeqCst), "skipped": self.counts.skipped.load(SeqCst) });
         self.progress.finish(text, counts);
-    }
-
-    pub(super) fn check_no_late_writes(&self) -> anyhow::Result<()> {
-        let late = self.writes.lock().late();
-        anyhow::ensure!(
-            late == 0,
-            "the cluster lacks the writes that the source has executed after the cut-over: {} in all",
-            grouped(late)
-        );
-        Ok(())
     }
 
     /// Whether the cluster waits for a copy of some primary.
@@ -473,47 +435,17 @@ impl<'a> Live<'a> {
         self.feeds.iter().any(|feed| feed.applied().is_none())
     }
 
-    /// Fails if another thread has.
-    pub(super) fn check_threads(&self) -> anyhow::Result<()> {
-        self.wait_until(|| true)
-    }
-
-    /// Like [`Live::wait_until`], for a time.
-    pub(super) fn wait_for(&self, time: Duration) -> anyhow::Result<()> {
-        let until = uptime() + time;
-        self.wait_until(|| uptime() >= until)
-    }
-
-    pub(super) fn is_over(&self) -> bool {
-        self.is_over.load(SeqCst)
-    }
-
-    /// Waits until `is_done`, which is checked every two milliseconds.
-    ///
-    /// # Errors
-    /// Another thread has failed.
-    pub(super) fn wait_until(&self, mut is_done: impl FnMut() -> bool) -> anyhow::Result<()> {
-        loop {
-            let mut error = self.error.lock();
-            anyhow::ensure!(error.is_none(), "another thread has failed");
-            if is_done() {
-                return Ok(());
-            }
-            self.has_failed.wait_for(&mut error, MOMENT);
-        }
-    }
-
     /// Shows the lag, and answers probes and `ringfort promote`, until the import ends.
     fn watch(&self) -> anyhow::Result<()> {
-        while !self.is_over() {
+        while !self.threads.is_over() {
             match self.cluster.check_listed().and_then(|()| self.answer()) {
                 Ok(()) => {}
-                Err(_) if self.is_promoted() => {}
+                Err(_) if self.promotion.is_done() => {}
                 Err(error) => return Err(error),
             }
             self.pool.iter().for_each(|pool| pool.report_dropped(REPORT_INTERVAL));
             let lag = Lag::of(&self.feeds);
-            let (commands, lag_s) = (self.commands.load(SeqCst), lag.time_us as f64 / 1e6);
+            let (commands, lag_s) = (self.counts.commands.load(SeqCst), lag.time_us as f64 / 1e6);
             if self.progress.is_in("following") {
                 let text = format!(
                     "{} applied, {lag_s:.1} s behind ({})",
@@ -530,13 +462,13 @@ impl<'a> Live<'a> {
 
     /// Takes a request for the cut-over. While a new copy is needed, it refuses for the main thread, which may be loading.
     fn answer(&self) -> anyhow::Result<()> {
-        let mut requested = self.requested.lock();
+        let mut requested = self.promotion.requested.lock();
         let earlier = *requested;
         *requested = self.cluster.answer()?.or(earlier);
         if *requested == Some(Promotion::Planned)
-            && self.has_followed.load(SeqCst)
+            && self.promotion.has_followed.load(SeqCst)
             && self.needs_copy()
-            && !self.is_promoted()
+            && !self.promotion.is_done()
         {
             self.refuse(&mut requested, Refusal::Copying, &Refusal::Copying)?;
         }
@@ -546,29 +478,27 @@ impl<'a> Live<'a> {
     /// Starts a thread whose error ends the import.
     fn spawn<'s>(
         &'s self,
-        threads: &'s Threads<'s, '_>,
-        work: impl FnOnce() -> anyhow::Result<()> + Send + 's,
+        scope: &'s ThreadScope<'s, '_>,
+        work: Box<dyn FnOnce() -> anyhow::Result<()> + Send + 's>,
     ) -> anyhow::Result<()> {
-        let spawned =
-            std::thread::Builder::new().name("import".to_owned()).spawn_scoped(threads, move || {
-                if let Err(error) = work() {
-                    // The main thread may be loading, and must not go on writing for an import that has failed.
-                    self.error.lock().get_or_insert(error);
-                    self.loader.abandon();
-                    self.has_failed.notify_all();
-                }
-            });
+        let spawned = std::thread::Builder::new().name("import".to_owned()).spawn_scoped(scope, move || {
+            if let Err(error) = work() {
+                self.threads.fail(error);
+                // The main thread may be loading, and must not go on writing for an import that has failed.
+                self.loader.abandon();
+            }
+        });
         spawned.map(drop).context("cannot start a thread")
     }
 
     /// Adds the state of the cluster, and its cure, to the error that has ended the import.
     fn explain(&self, error: &anyhow::Error) -> anyhow::Error {
         // If another thread has failed, the main thread knows only that it was stopped.
-        let cause = self.error.lock().take();
+        let cause = self.threads.take_error();
         let error = cause.as_ref().unwrap_or(error);
         match self.cluster.databases() {
             _ if error.is::<TakenAway>() => anyhow::anyhow!("{error:#}"),
-            0 if self.is_promoted() => anyhow::anyhow!("{error:#}"),
+            0 if self.promotion.is_done() => anyhow::anyhow!("{error:#}"),
             0 => anyhow::anyhow!("{error:#}; no key was changed"),
             databases if self.state.is_some() && error.is::<SourceLoss>() => anyhow::anyhow!(
                 "{error:#}\nthe keys in {} stay, and may be the only good copy: `ringfort promote --force` lets clients write them, \

@@ -65,8 +65,15 @@ impl<'a> Members<'a> {
     /// A [`Refusal`], as in all methods.
     pub(super) fn connect(feed: &'a Feed<'a>) -> anyhow::Result<Self> {
         let primary = Member::connect(&feed.primary.access, feed.servers.primary()).map_err(unavailable)?;
-        let (replicas, warnings, listed) = Default::default();
-        Ok(Self { feed, primary, replicas, failover: None, has_sentinel: false, warnings, listed })
+        Ok(Self {
+            feed,
+            primary,
+            replicas: Vec::new(),
+            failover: None,
+            has_sentinel: false,
+            warnings: Vec::new(),
+            listed: Vec::new(),
+        })
     }
 
     /// Asks the primary for the length of its stream.

@@ -131,12 +131,13 @@ impl<'a> Receiver<'a> {
 
     fn is_done(&self) -> bool {
         // A copy after the cut-over would show nothing.
-        let is_over = |live: &Live<'_>| live.is_over() || self.is_promoted() && self.feed.applied().is_none();
+        let is_over =
+            |live: &Live<'_>| live.threads.is_over() || self.is_promoted() && self.feed.applied().is_none();
         self.live.map_or_else(|| self.copied_at.is_some(), is_over)
     }
 
     fn is_promoted(&self) -> bool {
-        self.live.is_some_and(Live::is_promoted)
+        self.live.is_some_and(|live| live.promotion.is_done())
     }
 
     /// Reports a broken connection, and returns `error` if it is not tried again.
@@ -237,7 +238,10 @@ impl<'a> Receiver<'a> {
         {
             // The cluster may be all that is left, so it gets every whole transaction that has arrived.
             self.feed.stream().has_ended.store(true, SeqCst);
-            drop(self.live.map(|live| live.wait_until(|| live.is_over() || !self.feed.is_busy())));
+            drop(
+                self.live
+                    .map(|live| live.threads.wait_until(|| live.threads.is_over() || !self.feed.is_busy())),
+            );
             return Failure::Final(SourceLoss(format!("it has gone back: {error}")).into());
         }
         if self.feed.servers.id().is_some() || is_temporary(&error) {

@@ -40,12 +40,12 @@ pub(super) fn prepare(
     // A loss that is found only during the load would take a further copy.
     live.check_cluster()?;
     if live.feeds[0].has_lost_writes.load(SeqCst) {
-        live.with_connection(|connection| live.libraries.lock().refresh(live, connection))?;
+        live.cluster.with_connection(|connection| live.libraries.lock().refresh(live, connection))?;
     }
     // Every primary of a cluster has the same functions. They go first, because they may still be refused.
     if live.pool.is_some() || servers[0] == 0 {
         let codes = live.pool.as_ref().map_or_else(|| plan.codes(), Pool::libraries);
-        live.with_connection(|connection| live.libraries.lock().replace(live, connection, codes))?;
+        live.cluster.with_connection(|connection| live.libraries.lock().replace(live, connection, codes))?;
     }
     live.begin_load(copies, &plan)?;
     live.cluster.set_loading(servers.iter().copied(), live.cluster.databases())?;

@@ -102,7 +102,7 @@ impl ReplicaSet {
 /// that has become a replica.
 pub(super) fn monitor(live: &Live<'_>, feed: &Feed<'_>) {
     let mut server = Server::new(&feed.primary.access, feed.servers.primary());
-    while !live.is_over() {
+    while !live.threads.is_over() {
         if server.address != feed.servers.primary() {
             server = Server::new(&feed.primary.access, feed.servers.primary());
         }
@@ -126,7 +126,7 @@ pub(super) fn follow_failover(live: &Live<'_>, feed: &Feed<'_>, address: &str, i
     // A former primary of a cluster may have become the replica of other slots, so there the cluster must tell.
     let named = match feed.primary.slots.0 {
         // After the cut-over, the server's primary may be a feed of this cluster, which must not get the source's password.
-        None if live.is_promoted() => None,
+        None if live.promotion.is_done() => None,
         None => info.and_then(Info::primary_address),
         Some(_) => {
             let nodes =

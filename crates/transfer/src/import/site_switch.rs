@@ -83,7 +83,8 @@ pub(super) fn apply_received(live: &Live<'_>) -> anyhow::Result<()> {
         let stream = feed.stream();
         let received = stream.received.load(SeqCst);
         // While a new copy arrives, the thread applies the previous stream to its end.
-        live.wait_until(|| *stream.examined.lock() >= Some(received) || !feed.is_applying.load(SeqCst))?;
+        live.threads
+            .wait_until(|| *stream.examined.lock() >= Some(received) || !feed.is_applying.load(SeqCst))?;
     }
     Ok(())
 }

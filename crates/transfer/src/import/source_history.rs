@@ -109,7 +109,7 @@ pub(super) fn announce(live: &Live<'_>, connection: &mut Client) -> anyhow::Resu
 pub(super) fn follow_state_ids(live: &Live<'_>) -> anyhow::Result<()> {
     let feed = &live.feeds[0];
     let mut server = Server::new(&feed.primary.access, feed.servers.primary());
-    while !live.is_over() {
+    while !live.threads.is_over() {
         let stream = feed.stream();
         let is_due =
             !stream.has_ended.load(SeqCst) && feed.history.lock().covered < Some(stream.last_write());

@@ -1,7 +1,6 @@
 //! The [checks](crate::checks) of an import's cut-over. All its errors are [refusals](Refusal).
 
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -23,19 +22,10 @@ use crate::import::core::Info;
 use crate::import::core::cut_over::Refusal;
 use crate::load::Slots;
 
-/// What an import has left out on purpose, apart from the commands that it has skipped.
-#[derive(Default)]
-pub(super) struct LeftOut {
-    /// An upper bound on the unsupported keys of the copies, and on the keys outside their primaries' slots.
-    pub(super) keys: AtomicU64,
-    /// Whether an earlier process may have skipped something.
-    pub(super) is_unknown: AtomicBool,
-}
-
 /// Checks that the cluster can take over. Call it before the source's writes stop, since it waits for all partitions.
 pub(super) fn check_cluster(live: &Live<'_>) -> anyhow::Result<()> {
     count_cluster(live, DEADLINE)?;
-    let status = live.with_connection(|connection| fetch_status_of(&query_json(connection, "MAP")?));
+    let status = live.cluster.with_connection(|connection| fetch_status_of(&query_json(connection, "MAP")?));
     for node in status.map_err(|error| Refusal::Cluster.because(error))?.nodes {
         // Nothing is evicted from a following database, so all of the excess would go right after the promotion.
         if let Some((used, budget)) = node.bytes.zip(node.budget_bytes).filter(|(used, budget)| used > budget)
@@ -142,10 +132,10 @@ fn present_primaries(live: &Live<'_>) -> Vec<Primary> {
 
 fn tolerance(live: &Live<'_>) -> Tolerance {
     // A command that Ringfort lacks may have created, changed or deleted any number of keys.
-    if live.skipped.load(SeqCst) != 0 || live.left_out.is_unknown.load(SeqCst) {
+    if live.counts.skipped.load(SeqCst) != 0 || live.counts.is_incomplete.load(SeqCst) {
         return Tolerance { missing: u64::MAX, has_own_data: true };
     }
-    Tolerance { missing: live.left_out.keys.load(SeqCst), has_own_data: live.args.load.merge }
+    Tolerance { missing: live.counts.omitted_keys.load(SeqCst), has_own_data: live.args.load.merge }
 }
 
 /// Uses DBSIZE, because INFO of version 0.5 shows no keys instead of an error while a partition is away.

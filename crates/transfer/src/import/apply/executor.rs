@@ -149,7 +149,9 @@ impl<'a> Executor<'a> {
             request.push(database, &[b"LRANGE", key, format!("-{count}").as_bytes(), b"-1"]);
         }
         request.read_place(database, key);
-        if let Outcome::Committed(mut replies) = self.live.with_connection(|it| request.execute(it))? {
+        if let Outcome::Committed(mut replies) =
+            self.live.cluster.with_connection(|it| request.execute(it))?
+        {
             // Only SELECT answers with a status.
             replies.retain(|reply| !matches!(reply, Value::Simple(_)));
             for (name, [len, first, last]) in wanted.into_keys().zip(replies.as_chunks::<3>().0) {
@@ -181,10 +183,11 @@ impl<'a> Executor<'a> {
             }
             // After an error the databases may be swapped, so the command cannot be sent again.
             Change::Swap(one, other) => live
+                .cluster
                 .with_connection(|connection| connection.call(&swap(*one, *other)).map(drop))
                 .with_context(|| format!("SWAPDB {one} {other} in the cluster"))?,
             Change::Function(args) => {
-                live.with_connection(|connection| {
+                live.cluster.with_connection(|connection| {
                     live.libraries.lock().apply(live, connection, live.index_of(self.feed), args)
                 })?;
             }
@@ -207,7 +210,7 @@ impl<'a> Executor<'a> {
                 live.copy_again(format!("{what} is too large for one request"))
             };
         }
-        let refusal = live.with_connection(|connection| {
+        let refusal = live.cluster.with_connection(|connection| {
             if !write.crosses_batches() {
                 let refusal = send(connection, write)?;
                 if !(write.spans_slots(live.loader.implied_tags())

@@ -62,7 +62,7 @@ pub(in crate::import) struct Transactions<'a> {
 pub(in crate::import) fn read_places(live: &Live<'_>) -> anyhow::Result<BTreeMap<u64, Place>> {
     let mut places = BTreeMap::new();
     for database in databases_in(live.cluster.databases()).map(u64::from) {
-        let place = live.with_connection(|connection| read_place(connection, database, PLACE_KEY))?;
+        let place = live.cluster.with_connection(|connection| read_place(connection, database, PLACE_KEY))?;
         places.extend(place.map(|place| (database, place)));
     }
     Ok(places)
@@ -114,7 +114,7 @@ impl<'a> Transactions<'a> {
         request.push(database, &[b"RINGFORT", &b"IMPORT"[..], b"PLACE", key, &place.encode()]);
         let _turn = live.cluster.lock_place(live.loader.implied_tags().slot_in(database as u8, key));
         let started = uptime();
-        live.with_connection(|connection| {
+        live.cluster.with_connection(|connection| {
             let found = loop {
                 match request.execute(connection)? {
                     Outcome::Discarded(error) => return Ok(Some(error)),

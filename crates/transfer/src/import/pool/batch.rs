@@ -68,7 +68,7 @@ impl<'a> Batch<'a> {
         let conflicts = || pool.owners.lock().conflicts(server, write);
         if !live.args.pool.drop_duplicates && self.changes.dropped.is_empty() && conflicts() {
             let until = uptime() + MOVE_TIMEOUT;
-            live.wait_until(|| !conflicts() || uptime() >= until)?;
+            live.threads.wait_until(|| !conflicts() || uptime() >= until)?;
         }
         Ok(pool.owners.lock().admit(server, write, &mut self.changes))
     }
@@ -125,7 +125,7 @@ fn delete_dropped(live: &Live<'_>, pool: &Pool<'_>, dropped: &[Dropped]) -> anyh
     let keys: Vec<&Key> = dropped.iter().map(|it| &it.key).collect();
     for (key, reply) in keys.iter().zip(send_each(live, &keys, |name| vec![b"UNLINK", name])?) {
         if reply.as_error().is_some() {
-            live.with_connection(|connection| {
+            live.cluster.with_connection(|connection| {
                 connection.call(&["SELECT", &key.database.to_string()])?;
                 repeat(connection, &[b"UNLINK", &key.name])
             })?;
@@ -147,7 +147,7 @@ fn send_each(
     for keys in keys.chunk_by(|one, next| one.database == next.database) {
         let mut commands = Vec::new();
         keys.iter().for_each(|key| write_command(&command(&key.name), &mut commands));
-        replies.extend(live.with_connection(|connection| {
+        replies.extend(live.cluster.with_connection(|connection| {
             connection.call(&["SELECT", &keys[0].database.to_string()])?;
             connection.exchange(&commands, keys.len())
         })?);
