@@ -12,7 +12,6 @@ use ringfort_toolkit::access::find::{Target, address_of, connect, in_parallel};
 use ringfort_toolkit::events::{EventId, Merged, merge};
 use ringfort_toolkit::terminal::output::{ColorChoice, Paint, Style, err, grouped, out};
 use ringfort_toolkit::terminal::time;
-use ringfort_wire::ClusterMap;
 use ringfort_wire::map::MapNode;
 
 /// Time between two polls with `--follow`.
@@ -81,7 +80,7 @@ struct Fetched {
 
 /// Asks all nodes. Fails if none answers.
 fn fetch(args: &Args) -> anyhow::Result<Fetched> {
-    let map: ClusterMap = args.target.map(|map: &ClusterMap| map.epoch)?;
+    let map = args.target.map()?;
     let answers = in_parallel(&map.nodes, |node| ask(node, args.since.unwrap_or(0)));
     let has_any = answers.iter().any(Result::is_ok);
     let (mut events, mut warnings) = (Vec::new(), Vec::new());

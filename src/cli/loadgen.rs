@@ -5,9 +5,8 @@ use std::process::ExitCode;
 use ringfort_client::tls;
 use ringfort_cluster::config::Config;
 use ringfort_loadgen::cli::{ConfigTarget, Tool};
-use ringfort_toolkit::access::find::{Target, address_of, connect, in_parallel, map_of};
+use ringfort_toolkit::access::find::{Target, address_of, connect, decode_map, in_parallel, map_of};
 use ringfort_toolkit::terminal::output;
-use ringfort_wire::ClusterMap;
 
 /// The load generator's exit code for a target that it cannot reach. From a check, 1 would mean lost data.
 const EXIT_NO_CONNECTION: u8 = 2;
@@ -29,7 +28,7 @@ pub(super) fn run(mut tool: Tool) -> ExitCode {
 /// Returns the addresses at which the file's cluster answers, and none of another cluster.
 fn find_addresses(ConfigTarget { file, tls, is_cluster }: ConfigTarget) -> anyhow::Result<Vec<String>> {
     let (config, file) = Target { config: Some(file), at: None, tls }.file()?;
-    let map = map_of(&config, &file, |map: &ClusterMap| map.epoch)?;
+    let map = decode_map(&map_of(&config, &file)?)?;
     let (candidates, problem) = if is_cluster {
         (map.nodes.iter().map(|node| address_of(node).to_owned()).collect(), "no node answers: leave out")
     } else {

@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use ringfort_cluster::config::{Config, ConfigError, Place};
 use ringfort_cluster::meta::plan::split::{SplitRoom, auto_count, plan_split};
 use ringfort_cluster::meta::plan::{
@@ -25,13 +24,12 @@ use ringfort_toolkit::access::find::{
 };
 use ringfort_toolkit::access::meta_group::MetaGroup;
 use ringfort_toolkit::process::pause;
-use ringfort_toolkit::status::{self, NodeState, Status, fetch_status_of};
+use ringfort_toolkit::status::{self, NodeState, Status, fetch_status_for};
 use ringfort_toolkit::terminal::output::{ColorChoice, Style, counted, out, width};
 use ringfort_toolkit::terminal::waiting::name_wait;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::LeaderPreference;
 use ringfort_wire::settings::{MAXMEMORY, MAXMEMORY_POLICY};
-use serde::Deserialize as _;
 
 use restarts::Restarts;
 pub(super) use settings::SettingsPlan;
@@ -388,7 +386,7 @@ fn leave_out_new_nodes(wanted: &mut Wanted, map: &ClusterMap) -> anyhow::Result<
 pub(super) fn fetch_cluster(config: &Config, target: &Target) -> anyhow::Result<(ClusterMap, Status)> {
     match &target.config {
         Some(file) => fetch_from_all(config, &file.display().to_string()),
-        None => with_status(target.map(epoch_of)?),
+        None => with_status(target.map_json()?),
     }
 }
 
@@ -397,16 +395,12 @@ pub(super) fn fetch_cluster(config: &Config, target: &Target) -> anyhow::Result<
 /// # Errors
 /// No node answers.
 pub(super) fn fetch_from_all(config: &Config, file: &str) -> anyhow::Result<(ClusterMap, Status)> {
-    with_status(map_of(config, file, epoch_of)?)
+    with_status(map_of(config, file)?)
 }
 
 /// Fetches the map with its settings and users, through the peer ports.
 fn whole_map(config: &Config, map: &ClusterMap) -> anyhow::Result<ClusterMap> {
     MetaGroup::of(config, "plan")?.current_map(map).map_err(anyhow::Error::msg)
-}
-
-fn epoch_of(map: &serde_json::Value) -> Option<u64> {
-    map["epoch"].as_u64()
 }
 
 /// If `error` says that the cluster has another name than `config`, points at the lines of `file` that cannot change.
@@ -426,8 +420,7 @@ fn refused(file: &Path, refusals: Vec<Refusal>) -> anyhow::Error {
 /// Parses a reply to `RINGFORT MAP` and fetches the status of the nodes in that map.
 pub(super) fn with_status(json: serde_json::Value) -> anyhow::Result<(ClusterMap, Status)> {
     let map = ClusterMap::from_json(json.to_string().as_bytes()).map_err(anyhow::Error::msg)?;
-    let asked = status::ClusterMap::deserialize(&json).context("the map is of another version")?;
-    let status = fetch_status_of(&asked)?;
+    let status = fetch_status_for(&json)?;
     // A proxy answers with its cached map even if every node is down.
     let is_alive = status.nodes.iter().any(|node| node.state != NodeState::Down);
     anyhow::ensure!(is_alive, "no node of cluster {} answers; {IS_IT_RUNNING}", map.name);

@@ -11,7 +11,6 @@ use ringfort_toolkit::access::client::Client;
 use ringfort_toolkit::access::find::{self, Target, in_parallel, query_json};
 use ringfort_toolkit::process::pause;
 use ringfort_toolkit::terminal::output::{ColorChoice, Style, WIDTH_UNLIMITED, out, terminal_size};
-use ringfort_wire::ClusterMap;
 use serde_json::{Value, json};
 
 use super::status::in_place;
@@ -110,7 +109,7 @@ impl Source<'_> {
         let mut client = self.client.take().map_or_else(|| self.connect(), Ok)?;
         client.set_timeout(REPLY_TIMEOUT);
         let mut report = Value::Object(query_json(&mut client, "TOP")?);
-        let map: Value = query_json(&mut client, "MAP")?;
+        let map = find::query(&mut client, "MAP")?;
         report["cluster"] = map["name"].clone();
         for row in report["partitions"].as_array_mut().into_iter().flatten() {
             if let Some(partition) = row["partition"].as_u64() {
@@ -122,7 +121,7 @@ impl Source<'_> {
     }
 
     fn connect(&self) -> anyhow::Result<Client> {
-        let map = self.target.map(|map: &ClusterMap| map.epoch)?;
+        let map = self.target.map()?;
         if let Some(at) = self.target.address()? {
             return find::connect(&at);
         }

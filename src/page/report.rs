@@ -112,7 +112,7 @@ pub(super) async fn gather(
     );
     let cut_event_kinds =
         answers.iter().flat_map(|(_, answer)| answer).flat_map(Answer::cut_event_kinds).collect();
-    let nodes = answers.into_iter().map(|(_, answer)| answer.map(|answer| answer.node));
+    let nodes = answers.into_iter().map(|(_, answer)| answer.map(|answer| answer.node.into())).collect();
     let (status, notes) = status::merge_json(&ringfort_session::map_json(map, |_| None), nodes)?;
     let cluster = serde_json::to_string(&Report {
         server,

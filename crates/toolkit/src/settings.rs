@@ -15,7 +15,7 @@ use ringfort_wire::settings::{
 };
 
 use super::access::client::{AccessDenied, Client, Limits};
-use super::access::find::{Target, connect, in_parallel, query_json};
+use super::access::find::{Target, connect, in_parallel, query};
 use super::process::pause;
 use super::status::{NodeState, Status, fetch_status};
 
@@ -152,7 +152,7 @@ pub fn read(client: &mut Client) -> anyhow::Result<SettingValues> {
 pub fn connect_to_newest(status: &Status) -> anyhow::Result<Client> {
     let answers = in_parallel(&running_nodes(status), |address| {
         let mut client = connect(address)?;
-        let map: serde_json::Value = query_json(&mut client, "MAP")?;
+        let map = query(&mut client, "MAP")?;
         anyhow::Ok((map["epoch"].as_u64(), client))
     });
     let best = answers.into_iter().max_by_key(|answer| match answer {

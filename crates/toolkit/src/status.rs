@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use ringfort_engine::clock::{Clock as _, SystemClock};
 
-use super::access::find::{Target, in_parallel, query_node, try_each_address};
+use super::access::find::{Target, decode, in_parallel, query_node, try_each_address};
 pub use health::{Health, durability_sentence};
 pub use implied_tags::ImpliedTagStatus;
 pub use leaders::Leadership;
@@ -67,7 +67,15 @@ pub fn fetch_confirmed(target: &Target, wait_us: u64) -> anyhow::Result<Status> 
 /// # Errors
 /// No process answers.
 pub fn fetch_status(target: &Target) -> anyhow::Result<Status> {
-    fetch_status_of(&target.map(|map: &ClusterMap| map.epoch)?)
+    fetch_status_for(&target.map_json()?)
+}
+
+/// Like [`fetch_status_of`], for a reply to `RINGFORT MAP`.
+///
+/// # Errors
+/// Also if the reply is no map.
+pub fn fetch_status_for(map: &serde_json::Value) -> anyhow::Result<Status> {
+    fetch_status_of(&decode(map, "MAP")?)
 }
 
 /// Queries the nodes of `map` and merges their replies. A node that does not answer is reported as down.
@@ -99,12 +107,9 @@ pub fn fetch_status_of(map: &ClusterMap) -> anyhow::Result<Status> {
 ///
 /// # Errors
 /// The map is inconsistent.
-pub fn merge_json(
-    map: &str,
-    nodes: impl Iterator<Item = anyhow::Result<impl AsRef<[u8]>>>,
-) -> anyhow::Result<(Status, Vec<Section>)> {
-    let answers = nodes.map(|json| Ok(serde_json::from_slice(json?.as_ref())?));
-    let mut status = merge(&serde_json::from_str(map)?, answers.collect())?;
+pub fn merge_json(map: &str, nodes: Vec<anyhow::Result<Vec<u8>>>) -> anyhow::Result<(Status, Vec<Section>)> {
+    let answers = nodes.into_iter().map(|json| Ok(serde_json::from_slice(&json?)?));
+    let mut status = merge(&serde_json::from_slice(map.as_bytes())?, answers.collect())?;
     status.at_ms = SystemClock.now().wall_ms;
     let mut notes = view::sections(&status);
     notes.push(("upgrade", upgrade::Upgrade::of(&status).sentence().into_iter().collect()));

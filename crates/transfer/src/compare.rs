@@ -160,9 +160,7 @@ pub(crate) fn side_of<'a>(source: &'a Source, name: &str) -> anyhow::Result<Side
         "{name} is a feed, which answers no reads: name a proxy or a node of its cluster"
     );
     let map = source.first.ask(|mut client| {
-        (source.is_cluster() && is_ringfort(&mut client)?)
-            .then(|| find::query_json(&mut client, "MAP"))
-            .transpose()
+        (source.is_cluster() && is_ringfort(&mut client)?).then(|| find::query_map(&mut client)).transpose()
     })?;
     let access = &source.first.access;
     match map {

@@ -122,7 +122,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
     let listener = TcpListener::bind(&resolve(&args.listen)?[..])
         .map_err(|error| anyhow::anyhow!("cannot listen on {}: {}", args.listen, reason(&error)))?;
 
-    let map: ClusterMap = args.target.map(|map: &ClusterMap| map.epoch)?;
+    let map = args.target.map()?;
     let tls = match tls {
         None if is_tls_only(&map) => args.tls_of_cluster(listener.local_addr()?)?,
         tls => tls,

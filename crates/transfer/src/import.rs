@@ -48,7 +48,6 @@ use ringfort_client::duration;
 use ringfort_toolkit::access::find::Target;
 use ringfort_toolkit::status::fetch_status;
 use ringfort_toolkit::terminal::progress::{self, Progress, Stdout};
-use ringfort_wire::ClusterMap;
 
 use super::load::{self, Expired, Input, Loader, Scope};
 pub(crate) use access::{Access, TlsFlags};
@@ -237,7 +236,7 @@ fn examine_pool(
 /// Refuses to follow a feed if that would delete or stop its own cluster's data.
 fn check_feed(source: &Source, args: &Args) -> anyhow::Result<()> {
     let Some(feed_of) = &source.feed_of else { return Ok(()) };
-    let map: ClusterMap = args.target.map(|map: &ClusterMap| map.epoch)?;
+    let map = args.target.map()?;
     anyhow::ensure!(
         u128::from_str_radix(feed_of, 16) != Ok(map.cluster_id),
         "the source is a feed of this very cluster: name the other cluster by --config or --at"

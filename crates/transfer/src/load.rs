@@ -50,7 +50,6 @@ use ringfort_toolkit::status::following::{databases_named, set_of};
 use ringfort_toolkit::terminal::confirm::Consent;
 use ringfort_toolkit::terminal::output::{bytes, counted};
 use ringfort_toolkit::terminal::progress::{Progress, Total, duration};
-use ringfort_wire::ClusterMap;
 use ringfort_wire::following::FIRST_RESTORE_ID;
 use serde_json::json;
 
@@ -401,7 +400,7 @@ impl<'a> Loader<'a> {
         let existing = of_cluster.map_or_else(|| self.check_keys(&survey.databases()), Ok)?;
         let deleted = if self.options.replace { &existing.counts[..] } else { &[] };
         // Ask only now, since the cluster may have changed while a long file was read.
-        let map = self.target.map(|map: &ClusterMap| map.epoch)?;
+        let map = self.target.map()?;
         let status = fetch_status(self.target)?;
         self.leaders.learn(PartitionCount::try_from(status.partitions.len() as u16)?);
         if self.leaders.partitions() != partitions {

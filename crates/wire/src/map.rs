@@ -359,9 +359,17 @@ impl ClusterMap {
                     .map_err(|other| format!("cluster map: {}", other.data_message()))?;
             }
         }
-        let map = serde_json::from_slice::<Self>(json).map_err(|e| format!("cluster map: {e}"))?;
+        let map = Self::from_reply(json).map_err(|e| format!("cluster map: {e}"))?;
         map.check()?;
         Ok(map)
+    }
+
+    /// Reads a reply to `RINGFORT MAP`, of any level. Use this instead of `serde_json`, which would compile the decoder again.
+    ///
+    /// # Errors
+    /// The reply is no map.
+    pub fn from_reply(json: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(json)
     }
 
     /// Checks what the readers of a map rely on.

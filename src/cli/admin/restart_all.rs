@@ -274,7 +274,7 @@ mod tests {
     /// The status of a cluster whose nodes do not answer.
     fn sample() -> Status {
         let map = ringfort_samples::sample_map();
-        let answers = map.nodes.iter().map(|_| Err::<String, _>(anyhow::anyhow!("connection refused")));
+        let answers = map.nodes.iter().map(|_| Err(anyhow::anyhow!("connection refused"))).collect();
         let map = ringfort_session::map_json(&map, |_| None);
         ringfort_toolkit::status::merge_json(&map, answers).unwrap().0
     }

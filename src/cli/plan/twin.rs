@@ -6,7 +6,7 @@
 
 use ringfort_cluster::config::{Config, NodeConfig};
 use ringfort_toolkit::access::client::AccessDenied;
-use ringfort_toolkit::access::find::{in_parallel, installed, proxy_address, query_json, try_each_address};
+use ringfort_toolkit::access::find::{in_parallel, installed, proxy_address, query_map, try_each_address};
 use ringfort_toolkit::status::Status;
 use ringfort_wire::ClusterMap;
 
@@ -27,7 +27,7 @@ pub(super) fn check(config: &Config, map: &ClusterMap, status: &Status) -> anyho
         None => Some(node.advertised_client()),
     };
     let addresses = Vec::from_iter(proxy_address(config).into_iter().chain(old_nodes.filter_map(address)));
-    let ask = |at: &String| try_each_address(at, |mut client| query_json::<ClusterMap>(&mut client, "MAP"));
+    let ask = |at: &String| try_each_address(at, |mut client| query_map(&mut client));
     let mut is_in_use = false;
     for (at, answer) in addresses.iter().zip(in_parallel(&addresses, ask)) {
         let is_other = match &answer {

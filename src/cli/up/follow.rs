@@ -7,7 +7,6 @@
 //! ```
 //! Every poll recomputes the remaining work ([`decide::todo`]), so the next poll makes up for a failed one.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -200,8 +199,9 @@ impl<'a> Reconciler<'a> {
             }
             let (config, name) = (self.running.clone(), self.file_name());
             let level_of = |map: &serde_json::Value| map["feature_level"].as_u64();
-            let oldest = blocking(move || find::map_of(&config, &name, |map| Reverse(level_of(map)))).await;
-            if oldest.is_ok_and(|map| level_of(&map) >= Some(level::NEWEST_FINAL.into())) {
+            let maps = blocking(move || find::maps_of(&config, &name)).await;
+            if maps.is_ok_and(|maps| maps.iter().all(|map| level_of(map) >= Some(level::NEWEST_FINAL.into())))
+            {
                 return;
             }
             sleep(POLL).await;

@@ -112,7 +112,7 @@ impl LogFilter {
 /// Parses a log line in the form `TIME LEVEL MODULE: MESSAGE`, or in JSON.
 fn level_and_message(line: &str) -> Option<(String, String)> {
     if line.starts_with('{') {
-        let event: serde_json::Value = serde_json::from_str(line).ok()?;
+        let event: serde_json::Value = serde_json::from_slice(line.as_bytes()).ok()?;
         return Some((event["level"].as_str()?.to_owned(), event["message"].as_str()?.to_owned()));
     }
     let (level, rest) = line.split_once(' ')?.1.trim_start().split_once(' ')?;

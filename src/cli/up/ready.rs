@@ -10,8 +10,7 @@ use ringfort_cluster::config::{Config, Durability, NodeConfig};
 use ringfort_cluster::meta::leaders::Succession;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_toolkit::access::client::{AccessDenied, Client};
-use ringfort_toolkit::access::find::{query_json, try_each_address};
-use ringfort_toolkit::status::ClusterMap;
+use ringfort_toolkit::access::find::{decode, query, try_each_address};
 use ringfort_toolkit::terminal::output::{Paint, Style, counted, wrap};
 use ringfort_toolkit::terminal::program::word;
 use tokio::time::sleep;
@@ -86,9 +85,8 @@ pub(super) async fn wait(proxy: Proxy, report: impl Fn(&str)) {
 /// Returns a warning if the cluster serves remote clients without a password. Returns `None` if the map cannot be
 /// fetched, as when access is denied.
 pub(super) async fn open_warning(proxy: Proxy) -> Option<String> {
-    let ask = move || query_json::<ClusterMap>(&mut proxy.connect()?, "MAP");
-    let map = tokio::task::spawn_blocking(ask).await.ok()?.ok()?;
-    ringfort_session::protected_mode::warning(&map.open_addresses)
+    let ask = move || decode::<Vec<String>>(&query(&mut proxy.connect()?, "MAP")?["open_addresses"], "MAP");
+    ringfort_session::protected_mode::warning(&tokio::task::spawn_blocking(ask).await.ok()?.ok()?)
 }
 
 /// Returns the address at which local clients reach a listener, replacing a wildcard with loopback.

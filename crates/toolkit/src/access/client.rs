@@ -451,7 +451,7 @@ fn encode(args: &[impl AsRef<[u8]>]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::find::query_json;
+    use crate::access::find::query;
     use std::net::TcpListener;
 
     /// Starts a server that accepts one connection, answers each command with the next of `pieces`, and then closes it.
@@ -544,7 +544,7 @@ mod tests {
     #[test]
     fn the_strings_in_json_are_escaped() {
         let address = server(&[b"$31\r\n{\"a\\n\":[\"\\u001b\\u202e\",7,null]}\r\n"]);
-        let json: serde_json::Value = query_json(&mut Client::connect(address).unwrap(), "MAP").unwrap();
+        let json = query(&mut Client::connect(address).unwrap(), "MAP").unwrap();
         assert_eq!(json, serde_json::json!({ r"a\n": [r"\u{1b}\u{202e}", 7, null] }));
     }
 

@@ -16,7 +16,7 @@ use ringfort_wire::ClusterMap;
 use ringfort_wire::map::MapNode;
 
 use super::client::{AccessDenied, Client};
-use super::find::{Target, address_of, connect, in_parallel, query_json};
+use super::find::{Target, address_of, connect, decode, in_parallel, query};
 
 /// Timeout for a reply that may wait for a disk, a long command or the meta group.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,7 +40,7 @@ impl Cluster {
     /// # Errors
     /// No node answers.
     pub fn find(target: &Target) -> anyhow::Result<Self> {
-        let view = View::parse(target.map(|json: &serde_json::Value| json["epoch"].as_u64())?)?;
+        let view = View::parse(&target.map_json()?)?;
         let mut cluster = Self { map: view.map, views: Vec::new() };
         let errors = cluster.ask_for_views();
         match errors.into_iter().next() {
@@ -77,7 +77,7 @@ impl Cluster {
     fn ask_for_views(&mut self) -> Vec<anyhow::Error> {
         let views = in_parallel(&self.map.nodes, |node| {
             let view =
-                connect(address_of(node)).and_then(|mut client| View::parse(query_json(&mut client, "MAP")?));
+                connect(address_of(node)).and_then(|mut client| View::parse(&query(&mut client, "MAP")?));
             view.with_context(|| name_of(node))
         });
         let mut errors = Vec::new();
@@ -126,9 +126,9 @@ impl Cluster {
 }
 
 impl View {
-    fn parse(mut json: serde_json::Value) -> anyhow::Result<Self> {
+    fn parse(json: &serde_json::Value) -> anyhow::Result<Self> {
         let map = ClusterMap::from_json(json.to_string().as_bytes()).map_err(anyhow::Error::msg)?;
-        Ok(Self { map, leaders: serde_json::from_value(json["leaders"].take()).unwrap_or_default() })
+        Ok(Self { map, leaders: decode(&json["leaders"], "MAP").unwrap_or_default() })
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod identity;
 pub mod installed;
+mod json;
 mod search;
 
 use std::io::{self, ErrorKind};
@@ -14,13 +15,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Once, OnceLock};
 
 use anyhow::Context as _;
-use ringfort_client::terminal::escape;
+use parking_lot::Mutex;
 use ringfort_client::{Login, install_targets, tls};
 use ringfort_cluster::config::{Config, LOCAL_TOML};
 use ringfort_resolver::{LOOKUP_WAIT_MAX, SLOW_LOOKUP, resolver};
-use ringfort_resp::Value;
+use ringfort_wire::ClusterMap;
 use ringfort_wire::map::MapNode;
-use serde::de::DeserializeOwned;
+use serde_json::Value as Json;
 
 use super::client::{Client, Limits};
 use super::config_path::ConfigPath;
@@ -29,8 +30,10 @@ use crate::access::defaults::{BUILT_IN_CONFIG, config_path};
 use crate::terminal::output;
 pub(crate) use identity::choose;
 pub use identity::{Answer, OtherCluster, OtherName, SeveralClusters, adopt, check_map, description, forget};
+pub(crate) use json::query_node;
+pub use json::{decode, decode_map, query, query_json, query_map};
 pub use search::{
-    Connections, Process, allow_old_levels, check_new_addresses, map_from, map_of, proxy_address,
+    Connections, Process, allow_old_levels, check_new_addresses, map_from, map_of, maps_of, proxy_address,
 };
 
 /// Hint at the end of every error about a cluster that does not answer.
@@ -136,16 +139,24 @@ impl Target {
         Ok((config, name))
     }
 
-    /// Finds the cluster, and returns its map with the greatest `order`, usually the epoch.
+    /// Finds the cluster, and returns its newest map.
     ///
     /// # Errors
     /// No process of the cluster answers, or the file leads to another cluster too. The message says what to do.
-    pub fn map<T: DeserializeOwned, K: Ord>(&self, order: impl Fn(&T) -> K) -> anyhow::Result<T> {
+    pub fn map(&self) -> anyhow::Result<ClusterMap> {
+        decode_map(&self.map_json()?)
+    }
+
+    /// Like [`Self::map`], with the fields that only the reply has.
+    ///
+    /// # Errors
+    /// See [`Self::map`].
+    pub fn map_json(&self) -> anyhow::Result<Json> {
         if let Some(at) = &self.address()? {
             return search::map_at(at);
         }
         let (config, file) = self.file()?;
-        map_of(&config, &file, order)
+        map_of(&config, &file)
     }
 
     /// Finds the cluster, and connects to the process at `--at` or to each process of the file. Unlike [`Self::map`], this
@@ -251,21 +262,6 @@ pub fn connect(address: &str) -> anyhow::Result<Client> {
     })
 }
 
-/// Sends `RINGFORT NODE` to a node of the cluster that was found, or to one that has no map yet, and parses the reply.
-///
-/// # Errors
-/// The node does not answer, or belongs to another cluster.
-pub(crate) fn query_node<T: DeserializeOwned>(client: &mut Client) -> anyhow::Result<T> {
-    let node: serde_json::Value = query_json(client, "NODE")?;
-    // The map costs a node more to send, so it is asked for only to name another cluster.
-    if !node["cluster_id"].as_str().is_some_and(identity::is_chosen_id)
-        && let map @ Value::Bulk(_) = client.try_call(&["RINGFORT", "MAP"])?
-    {
-        check_map(&map)?;
-    }
-    serde_json::from_value(node).context("RINGFORT NODE returned JSON of another version")
-}
-
 /// Connects to each address of `HOST:PORT` in turn and calls `query`, until that succeeds. Each address has its own
 /// timeouts. Unlike [`connect`], this does not check which cluster answers.
 ///
@@ -275,41 +271,19 @@ pub fn try_each_address<T>(at: &str, query: impl Fn(Client) -> anyhow::Result<T>
     Client::open_each(at, tls::installed(), Limits::QUERIES, &|client| query(client.log_in()?))
 }
 
-/// Sends `RINGFORT <what>` and parses the reply as JSON. Its strings are [escaped](escape), because the commands print
-/// them.
-///
-/// # Errors
-/// There is no reply, or it is not the expected JSON.
-pub fn query_json<T: DeserializeOwned>(client: &mut Client, what: &str) -> anyhow::Result<T> {
-    let value = client.call(&["RINGFORT", what])?;
-    let json = value.as_bytes().with_context(|| format!("RINGFORT {what} returned no text"))?;
-    serde_json::from_slice(json)
-        .and_then(|json| serde_json::from_value(escape_strings(json)))
-        .with_context(|| format!("RINGFORT {what} returned JSON of another version"))
-}
-
-fn escape_strings(json: serde_json::Value) -> serde_json::Value {
-    use serde_json::Value;
-    match json {
-        Value::String(text) => escape(&text).into(),
-        Value::Array(items) => items.into_iter().map(escape_strings).collect(),
-        Value::Object(fields) => {
-            // The code of a function library is never printed, and escapes could take it beyond its limit.
-            let field = |(name, value): (String, _)| {
-                (escape(&name), if name == "code" { value } else { escape_strings(value) })
-            };
-            Value::Object(fields.into_iter().map(field).collect())
-        }
-        other => other,
-    }
-}
-
 /// Calls `query` for every item on its own thread, so that several dead nodes cost one timeout in total.
 pub fn in_parallel<I: Sync, T: Send>(items: &[I], query: impl Fn(&I) -> T + Sync) -> Vec<T> {
+    let answers: Vec<_> = items.iter().map(|_| Mutex::new(None)).collect();
+    run_threads(items.len(), &|at| *answers[at].lock() = Some(query(&items[at])));
+    answers.into_iter().filter_map(Mutex::into_inner).collect()
+}
+
+/// This is not generic, because the code that starts a thread is large.
+fn run_threads(count: usize, work: &(dyn Fn(usize) + Sync)) {
     std::thread::scope(|scope| {
-        let query = &query;
-        let threads: Vec<_> = items.iter().map(|item| scope.spawn(move || query(item))).collect();
-        let joined = threads.into_iter().map(std::thread::ScopedJoinHandle::join);
-        joined.map(|answer| answer.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
-    })
+        let threads: Vec<_> = (0..count).map(|at| scope.spawn(move || work(at))).collect();
+        for thread in threads {
+            thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        }
+    });
 }

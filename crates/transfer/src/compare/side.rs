@@ -165,7 +165,7 @@ impl<'a> Side<'a> {
             find::check_map(&client.call(&["RINGFORT", "MAP"])?)?;
             Ok(client)
         };
-        let map = target.map(|map: &ClusterMap| map.epoch)?;
+        let map = target.map()?;
         Self::of_nodes(NAME, map, tls::installed().is_some(), Box::new(connect))
     }
 
@@ -233,7 +233,7 @@ impl<'a> Side<'a> {
         if reply.as_error().is_some_and(|error| ErrorClass::of_text(error) == ErrorClass::NoPerm) {
             return Err(self.refusal("notice a recovery that loses keys", "+ringfort|map", &reply));
         }
-        Ok(reply.as_bytes().and_then(|json| serde_json::from_slice(json).ok()))
+        Ok(reply.as_bytes().and_then(|json| ClusterMap::from_reply(json).ok()))
     }
 
     /// The address of the server that gets the requests for a slot.

@@ -102,7 +102,7 @@ fn answer(shared: &Shared, mut socket: &UnixStream) -> io::Result<()> {
     let mut line = String::new();
     socket.set_read_timeout(Some(FENCE_TIMEOUT))?;
     BufReader::new(socket.take(REQUEST_BYTES_MAX)).read_line(&mut line)?;
-    let Request { timeout_s, flags } = serde_json::from_str(&line)?;
+    let Request { timeout_s, flags } = serde_json::from_slice(line.as_bytes())?;
     socket.set_nonblocking(true)?;
     let timeout = Duration::from_secs(timeout_s.into());
     let is_wanted =

@@ -132,7 +132,7 @@ fn supervise(shared: &Arc<Shared>) {
         shared.set_problem(Job::Nodes, failure.clone());
         // All nodes may have got other addresses.
         if failure.is_some()
-            && let Ok(map) = shared.setup.target.map(|map: &ClusterMap| map.epoch)
+            && let Ok(map) = shared.setup.target.map()
         {
             shared.change(|feed| feed.set_map(Arc::new(map)));
         }

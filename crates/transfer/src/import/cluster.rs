@@ -61,7 +61,7 @@ impl Cluster {
     /// # Errors
     /// The cluster does not answer, or its peer ports do not.
     pub(super) fn connect(args: &Args, id: u32) -> anyhow::Result<Self> {
-        let map: ClusterMap = args.target.map(|map: &ClusterMap| map.epoch)?;
+        let map = args.target.map()?;
         let seeds: Vec<String> = map.nodes.iter().map(|node| node.peer.clone()).collect();
         let secret = match &args.target.at {
             _ if args.peer_secret.is_some() => args.peer_secret.clone(),
@@ -259,7 +259,7 @@ impl Cluster {
     /// The proxy's map.
     pub(super) fn map(&self) -> anyhow::Result<ClusterMap> {
         let reply = self.control.lock().call(&["RINGFORT", "MAP"])?;
-        Ok(serde_json::from_slice(reply.as_bytes().unwrap_or_default())?)
+        Ok(ClusterMap::from_reply(reply.as_bytes().unwrap_or_default())?)
     }
 
     fn sync(&self) -> anyhow::Result<()> {

@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_toolkit::access::client::{AccessDenied, Client};
 use ringfort_toolkit::access::cluster::with_connection;
-use ringfort_toolkit::access::find::{OtherCluster, Target, address_of, connect, query_json};
+use ringfort_toolkit::access::find::{OtherCluster, Target, address_of, connect, query_map};
 use ringfort_toolkit::access::poller::Poller;
 use ringfort_toolkit::terminal::waiting::name_wait;
 use ringfort_wire::ClusterMap;
@@ -37,7 +37,7 @@ impl Registry {
     /// # Errors
     /// The cluster does not answer, or its feature level has no imports.
     pub(crate) fn find(target: &Target) -> anyhow::Result<Self> {
-        let cluster: ClusterMap = target.map(|map: &ClusterMap| map.epoch)?;
+        let cluster = target.map()?;
         let addresses = match target.address()? {
             Some(at) => vec![at],
             None => cluster.nodes.iter().map(|node| address_of(node).to_owned()).collect(),
@@ -55,7 +55,7 @@ impl Registry {
     /// # Errors
     /// Access is denied, or the cluster fails for long.
     pub(crate) fn map(&mut self) -> anyhow::Result<ClusterMap> {
-        self.retry(|client| query_json(client, "MAP"))
+        self.retry(query_map)
     }
 
     /// Returns a map with all changes that were committed before this call.

@@ -117,7 +117,7 @@ fn watch_writes(connection: &mut Client, progress: &Progress, scan: Scan<'_>) ->
 fn watch_recoveries(connection: &mut Client, progress: &Progress, scan: Scan<'_>) -> anyhow::Result<File> {
     let incarnations = |connection: &mut Client| {
         let reply = connection.try_call(&["RINGFORT", "MAP"])?;
-        let map: Option<ClusterMap> = reply.as_bytes().and_then(|json| serde_json::from_slice(json).ok());
+        let map = reply.as_bytes().and_then(|json| ClusterMap::from_reply(json).ok());
         anyhow::Ok(map.as_ref().map(Incarnations::of))
     };
     let before = incarnations(connection)?;

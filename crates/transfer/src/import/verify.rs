@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ringfort_resp::write_command;
 use ringfort_toolkit::access::client::error_reply;
-use ringfort_toolkit::access::find::query_json;
-use ringfort_toolkit::status::fetch_status_of;
+use ringfort_toolkit::access::find::query;
+use ringfort_toolkit::status::fetch_status_for;
 use ringfort_toolkit::terminal::output::bytes;
 use ringfort_wire::following::databases_in;
 
@@ -25,7 +25,7 @@ use crate::load::Slots;
 /// Checks that the cluster can take over. Call it before the source's writes stop, since it waits for all partitions.
 pub(super) fn check_cluster(live: &Live<'_>) -> anyhow::Result<()> {
     count_cluster(live, DEADLINE)?;
-    let status = live.cluster.with_connection(|connection| fetch_status_of(&query_json(connection, "MAP")?));
+    let status = live.cluster.with_connection(|connection| fetch_status_for(&query(connection, "MAP")?));
     for node in status.map_err(|error| Refusal::Cluster.because(error))?.nodes {
         // Nothing is evicted from a following database, so all of the excess would go right after the promotion.
         if let Some((used, budget)) = node.bytes.zip(node.budget_bytes).filter(|(used, budget)| used > budget)

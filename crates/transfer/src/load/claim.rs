@@ -129,7 +129,7 @@ impl Loader<'_> {
     /// # Errors
     /// A live import or a fence has one of the databases.
     pub(super) fn other_restores(&self, databases: u32) -> anyhow::Result<Vec<Import>> {
-        let map: ClusterMap = self.target.map(|map: &ClusterMap| map.epoch)?;
+        let map = self.target.map()?;
         restores_in(map.following(), databases)
     }
 

@@ -24,7 +24,6 @@ use ringfort_toolkit::access::cluster::{Retry, is_retryable};
 use ringfort_toolkit::access::find;
 use ringfort_toolkit::process;
 use ringfort_toolkit::status::{NodeState, Status};
-use ringfort_wire::ClusterMap;
 
 use super::commands::Batch;
 use crate::incarnations::Incarnations;
@@ -162,9 +161,8 @@ impl Leaders {
     /// # Errors
     /// No node answers.
     pub(super) fn incarnations(&self) -> anyhow::Result<Incarnations> {
-        let maps = find::in_parallel(&self.addresses(), |address| {
-            find::query_json::<ClusterMap>(&mut find::connect(address)?, "MAP")
-        });
+        let maps =
+            find::in_parallel(&self.addresses(), |address| find::query_map(&mut find::connect(address)?));
         let map = maps.into_iter().flatten().max_by_key(|map| map.epoch);
         map.as_ref()
             .map(Incarnations::of)

@@ -42,7 +42,7 @@ struct Loss {
 pub(super) fn run(target: &Target, status: &Status, consent: Option<Consent>) -> anyhow::Result<()> {
     let config = target.file()?.0;
     let meta_group = MetaGroup::of(&config, "recover")?;
-    let shown: ClusterMap = target.map(|map: &ClusterMap| map.epoch)?;
+    let shown = target.map()?;
     let loss = Loss::of(Survey::of(&meta_group, &config, &shown))?;
     if let Some(node) = status.nodes.iter().find(|n| n.state == NodeState::Up && loss.lost.contains(&n.id)) {
         anyhow::bail!(

@@ -52,7 +52,7 @@ pub(super) fn run(
     };
     let config = target.file()?.0;
     let meta_group = MetaGroup::of(&config, "recover")?;
-    let before: ClusterMap = target.map(|map: &ClusterMap| map.epoch)?;
+    let before = target.map()?;
     gate::check_level(before.feature_level)?;
     let running = Survey::of(&meta_group, &config, &before).survivor_ids();
     let restarting: Vec<u16> = selected(&before, lost)

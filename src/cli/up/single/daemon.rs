@@ -42,7 +42,7 @@ pub(super) fn command(arguments: &Arguments, options: &Options, log: &LogArgs) -
 /// Reads what [`command`] has passed, and gives the process the name that `pkill redis-server` looks for.
 pub(super) fn receive() -> anyhow::Result<Arguments> {
     platform::set_process_name(&CString::new(program_name().as_encoded_bytes())?)?;
-    Ok(serde_json::from_reader(std::io::stdin().lock())?)
+    Ok(serde_json::from_slice(std::io::read_to_string(std::io::stdin())?.as_bytes())?)
 }
 
 /// Starts a [`command`] as the daemon, and waits until it serves.

@@ -166,8 +166,7 @@ impl Answer {
     /// # Errors
     /// `map` is no cluster map.
     pub(crate) fn new(address: &str, map: Json) -> anyhow::Result<Self> {
-        let identity =
-            Identity::deserialize(&map).context("RINGFORT MAP returned JSON of another version")?;
+        let identity = super::decode(&map, "MAP")?;
         Ok(Self { address: address.to_owned(), origin: Origin::Node, identity, map })
     }
 

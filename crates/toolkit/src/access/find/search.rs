@@ -11,10 +11,13 @@ use ringfort_engine::worker::shared::node_report::NodeReport;
 use ringfort_net::gate::{self, LevelTooLow};
 use ringfort_resp::{ErrorClass, level};
 use ringfort_wire::ClusterMap;
-use serde::de::DeserializeOwned;
+use serde_json::Value as Json;
 
 use super::identity::{Answer, Origin, OtherCluster, choose, is_chosen};
-use super::{IS_IT_RUNNING, address_of, in_parallel, installed, query_json, resolve, try_each_address};
+use super::{
+    IS_IT_RUNNING, address_of, in_parallel, installed, query, query_json, query_map, resolve,
+    try_each_address,
+};
 use crate::access::client::{AccessDenied, Client, Limits, not_permitted};
 use crate::access::meta_group::{MetaGroup, PeerPortsUnreachable};
 use crate::terminal::output::err;
@@ -44,38 +47,41 @@ pub fn allow_old_levels() {
     ALLOWS_OLD_LEVELS.store(true, Ordering::Relaxed);
 }
 
-/// Finds the cluster of `config`, and returns its map with the greatest `order`. `file` names the config in messages.
+/// Finds the cluster of `config`, and returns its newest map. `file` names the config in messages.
 ///
 /// # Errors
 /// No process of that cluster answers, or the file leads to another cluster too. The message says what to do.
-pub fn map_of<T: DeserializeOwned, K: Ord>(
-    config: &Config,
-    file: &str,
-    order: impl Fn(&T) -> K,
-) -> anyhow::Result<T> {
+pub fn map_of(config: &Config, file: &str) -> anyhow::Result<Json> {
+    maps_of(config, file)?.into_iter().max_by_key(|map| map["epoch"].as_u64()).context("no node answers")
+}
+
+/// Like [`map_of`], but returns the map of each process that has answered, and at least one.
+///
+/// # Errors
+/// See [`map_of`].
+pub fn maps_of(config: &Config, file: &str) -> anyhow::Result<Vec<Json>> {
     let (mut maps, mut failures) = (Vec::new(), Vec::new());
     for (process, reply) in search(config, file)? {
-        match reply.and_then(|(answer, _)| parse(answer)) {
+        match reply.and_then(|(answer, _)| served_map(answer)) {
             Ok(map) => maps.push(map),
             Err(error) => failures.push((process, error)),
         }
     }
-    maps.into_iter().max_by_key(order).ok_or_else(|| explain(file, &failures))
+    if maps.is_empty() { Err(explain(file, &failures)) } else { Ok(maps) }
 }
 
 /// Returns the map of the process at `at`.
-pub(super) fn map_at<T: DeserializeOwned>(at: &str) -> anyhow::Result<T> {
+pub(super) fn map_at(at: &str) -> anyhow::Result<Json> {
     resolve(at)?;
     let reply = search_at(at);
     // The caller asks the nodes next, and would send its password in the clear to their TLS ports.
     let nodes = reply.as_ref().ok().and_then(|(answer, _)| answer.map["nodes"].as_array());
-    let is_tls_only =
-        |node: &serde_json::Value| node["tls_client"].as_str().is_some_and(|tls| node["client"] == tls);
+    let is_tls_only = |node: &Json| node["tls_client"].as_str().is_some_and(|tls| node["client"] == tls);
     anyhow::ensure!(
         tls::installed().is_some() || !nodes.into_iter().flatten().any(is_tls_only),
         "the cluster at {at} has nodes that speak only TLS: give --config, or a TLS address with --tls"
     );
-    match reply.and_then(|(answer, _)| parse(answer)) {
+    match reply.and_then(|(answer, _)| served_map(answer)) {
         Err(error) if let Some(text) = forming(&error) => anyhow::bail!(text),
         Err(error) if error.is::<OtherCluster>() => {
             Err(error.context(format!("the process at {at} has changed")))
@@ -114,7 +120,7 @@ pub fn check_new_addresses(config: &Config, file: &str, map: &ClusterMap) -> any
 fn is_empty_twin(address: &str, map: &ClusterMap) -> anyhow::Result<bool> {
     try_each_address(address, |mut client| {
         let (twin, node): (ClusterMap, NodeReport) =
-            (query_json(&mut client, "MAP")?, query_json(&mut client, "NODE")?);
+            (query_map(&mut client)?, query_json(&mut client, "NODE")?);
         let is_empty = node.groups.iter().all(|group| group.keys == 0);
         Ok(map.feature_level >= level::AUTOMATIC_RING
             && twin.name == map.name
@@ -201,7 +207,7 @@ fn search_peer_ports(config: &Config, file: &str) -> anyhow::Result<()> {
 
 fn ask(address: &str) -> Reply {
     try_each_address(address, |mut client| {
-        let answer = Answer::new(address, query_json(&mut client, "MAP")?)?;
+        let answer = Answer::new(address, query(&mut client, "MAP")?)?;
         // A host name may have several addresses, of which only a later one leads to the chosen cluster.
         if is_chosen() {
             answer.check()?;
@@ -214,7 +220,7 @@ fn ask(address: &str) -> Reply {
 ///
 /// # Errors
 /// It does not answer, or belongs to another cluster.
-pub fn map_from(address: &str) -> anyhow::Result<serde_json::Value> {
+pub fn map_from(address: &str) -> anyhow::Result<Json> {
     Ok(ask(address)?.0.map)
 }
 
@@ -224,11 +230,11 @@ fn is_proxy(client: &mut Client) -> anyhow::Result<bool> {
     Ok(matches!(ErrorClass::of_value(&reply), Some(ErrorClass::Rejected(_))))
 }
 
-fn parse<T: DeserializeOwned>(answer: Answer) -> anyhow::Result<T> {
+fn served_map(answer: Answer) -> anyhow::Result<Json> {
     if !ALLOWS_OLD_LEVELS.load(Ordering::Relaxed) {
         gate::check_level(level_of(&answer))?;
     }
-    serde_json::from_value(answer.map).context("RINGFORT MAP returned JSON of another version")
+    Ok(answer.map)
 }
 
 /// The cluster's feature level. The maps of the first release have none.
