@@ -1,6 +1,5 @@
 //! Compares servers by sending the same load to each in turn. Several short rounds spread background noise evenly.
 
-use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 
 use serde::Serialize;
@@ -108,7 +107,7 @@ pub fn run(options: &Options, targets: &[(String, Target)]) -> Result<Comparison
     if targets.len() < 2 || options.rounds == 0 || options.rounds > ROUNDS_MAX {
         return Err(LoadError::Usage("a comparison needs two targets, and 1 to 100 rounds"));
     }
-    if targets.iter().map(|(name, _)| name).collect::<BTreeSet<_>>().len() < targets.len() {
+    if (1..targets.len()).any(|at| targets[..at].iter().any(|(name, _)| *name == targets[at].0)) {
         return Err(LoadError::Usage("each target needs a unique name"));
     }
     let mut summaries: Vec<Vec<Summary>> = vec![Vec::new(); targets.len()];

@@ -6,6 +6,7 @@ pub(crate) use stream::Stream;
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::time::Duration;
 
 use ringfort_client::{Endpoint, Login};
@@ -28,12 +29,16 @@ const STATUS_BYTES_MAX: usize = 512;
 /// What Redis and twemproxy say in their reply to AUTH if they have no password.
 const NO_PASSWORD: [&str; 2] = ["without any password configured", "no password is set"];
 
+/// A future whose code is compiled once. The code that polls and drops an `async fn` is compiled into each of its callers.
+pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
 /// Connects to the first address of a host name that works, logs in and selects the database. `limit` applies to each
 /// address, and excludes the lookup. If the server refuses, the error's text is the server's.
-pub(crate) async fn open(endpoint: &Endpoint, limit: Duration) -> io::Result<Stream> {
-    resolver()
-        .connect(&endpoint.address, LOOKUP_WAIT_MAX, limit, |resolved| open_at(endpoint, resolved))
-        .await
+pub(crate) fn open(endpoint: &Endpoint, limit: Duration) -> Boxed<'_, io::Result<Stream>> {
+    Box::pin(
+        resolver()
+            .connect(&endpoint.address, LOOKUP_WAIT_MAX, limit, move |resolved| open_at(endpoint, resolved)),
+    )
 }
 
 async fn open_at(endpoint: &Endpoint, resolved: SocketAddr) -> io::Result<Stream> {
@@ -87,8 +92,15 @@ pub(crate) async fn demand_ok(stream: &Stream, words: &[&str]) -> io::Result<()>
 
 /// Runs `work` to its end on this thread.
 pub(crate) fn block_on<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let mut outcome = None;
+    run_boxed(Box::pin(async { outcome = Some(work.await) }))?;
+    outcome.expect("the runtime returns only when the work is done")
+}
+
+fn run_boxed(work: Boxed<'_, ()>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    tokio::task::LocalSet::new().block_on(&runtime, work)
+    tokio::task::LocalSet::new().block_on(&runtime, work);
+    Ok(())
 }
 
 /// A connection on which commands are written and replies read in order.
@@ -119,11 +131,13 @@ impl Conn {
     }
 
     /// Sends one command, and returns its reply.
-    pub(crate) async fn call(&mut self, words: &[&str], deadline: Instant) -> io::Result<Value> {
+    pub(crate) fn call(&mut self, words: &[&str], deadline: Instant) -> Boxed<'_, io::Result<Value>> {
         let mut command = Vec::new();
         write_command(words, &mut command);
-        self.send(&command, deadline).await?;
-        self.value(deadline).await
+        Box::pin(async move {
+            self.send(&command, deadline).await?;
+            self.value(deadline).await
+        })
     }
 
     /// Reads the next reply.

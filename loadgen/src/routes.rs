@@ -12,7 +12,7 @@ use ringfort_ring::ImpliedTags;
 use ringfort_ring::slot::{SLOTS, Slot};
 use tokio::time::Instant;
 
-use crate::conn::Conn;
+use crate::conn::{Boxed, Conn};
 
 /// Timeout of one connection attempt or request while fetching the slot map.
 const FETCH_MAX: Duration = Duration::from_secs(1);
@@ -33,8 +33,13 @@ impl Routes {
     /// # Errors
     /// No address returned a slot map. The error is that of the last one.
     pub async fn fetch(servers: impl IntoIterator<Item = impl Into<Endpoint>>) -> io::Result<Self> {
+        let servers: Vec<Endpoint> = servers.into_iter().map(Into::into).collect();
+        (Box::pin(Self::fetch_from_any(servers)) as Boxed<'_, _>).await
+    }
+
+    async fn fetch_from_any(servers: Vec<Endpoint>) -> io::Result<Self> {
         let mut last = io::Error::other("no address to ask");
-        for endpoint in servers.into_iter().map(Into::into) {
+        for endpoint in servers {
             match Self::fetch_from(&endpoint).await {
                 Ok(routes) => {
                     look_up(routes.addresses()).await;
@@ -143,7 +148,7 @@ async fn nodes_behind(conn: &mut Conn) -> Option<Vec<String>> {
 /// The implied tags in a reply to `RINGFORT MAP`, if it has any.
 fn implied_tags(map: &Value) -> Option<ImpliedTags> {
     let map: serde_json::Value = serde_json::from_slice(map.as_bytes()?).ok()?;
-    serde_json::from_value(map["meta"]["implied_tags"].clone()).ok()
+    serde_json::from_slice(map["meta"]["implied_tags"].to_string().as_bytes()).ok()
 }
 
 async fn call(conn: &mut Conn, words: &[&str]) -> io::Result<Value> {

@@ -5,12 +5,12 @@ mod pace;
 mod split;
 mod steps;
 
-use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
 use ringfort_cluster::config::{Config, closing_change};
 use ringfort_cluster::meta::plan::split::listed;
+use ringfort_cluster::sort;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_ring::NodeId;
 use ringfort_toolkit::access::find::{
@@ -340,7 +340,7 @@ fn wait_for_leaders(config: &Config, target: &Target, epoch: u64) -> anyhow::Res
         } else if awaited.len() < fewest {
             (fewest, progress_us) = (awaited.len(), now_us);
         } else if now_us > progress_us + TRANSFER_WAIT_US {
-            let nodes = Vec::from_iter(BTreeSet::from_iter(awaited)).join(", ");
+            let nodes = sort::distinct(awaited).join(", ");
             out(&format!("other nodes lead until {nodes} can: see `ringfort status`"));
             return Ok(());
         }
@@ -405,7 +405,7 @@ fn waits(map: &ClusterMap, status: &Status, is_stalled: bool) -> String {
         .groups
         .iter()
         .flat_map(|group| group.seats.iter().filter(|seat| group.joining.contains(&seat.replica)));
-    let receivers: BTreeSet<_> = joining.map(|seat| &seat.node).collect();
+    let receivers: Vec<_> = joining.map(|seat| &seat.node).collect();
     let silent =
         status.nodes.iter().filter(|node| node.state == NodeState::Down && receivers.contains(&node.id));
     let silent = listed(silent.map(|node| &node.id)).map(|nodes| format!("; no answer from {nodes}"));

@@ -43,6 +43,7 @@ pub use worker_ports::PortRoom;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use crate::sort;
 use ringfort_net::front::Front;
 use ringfort_net::logging::{Format, LEVELS_DEFAULT};
 use ringfort_net::presence::PeerAddress;
@@ -376,7 +377,7 @@ impl Config {
             put(&mut bytes, &format!("setting {name} {value}"));
         }
         let mut nodes: Vec<&NodeConfig> = self.nodes.iter().collect();
-        nodes.sort_by(|a, b| a.id.cmp(&b.id));
+        sort::by(&mut nodes, |a, b| a.id.cmp(&b.id));
         for node in nodes {
             put(&mut bytes, &node.id.0);
             put(&mut bytes, &node.advertised_client());
@@ -443,7 +444,7 @@ impl ConfigError {
     }
 
     fn new(file: &str, mut problems: Vec<read::Problem>) -> Self {
-        problems.sort_by_key(|problem| problem.line);
+        sort::by_key(&mut problems, |problem| problem.line);
         problems.dedup();
         let lines = problems.into_iter().map(|p| format!("{file}:{}: {}", p.line, p.text)).collect();
         Self { lines }

@@ -9,6 +9,7 @@
 //! - Otherwise all members must be there, and only those start that complete a bare majority, the newest logs first. Every
 //!   vote is then needed, so the newest log wins. The rest start by the first rule.
 
+use crate::sort;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::MapGroup;
@@ -98,7 +99,7 @@ impl<'a> Survey<'a> {
             FolderState::Behind { meta_end } => Some((Reverse(meta_end), node)),
             _ => None,
         };
-        let newest_first: BTreeSet<_> = voters.into_iter().filter_map(meta_end).collect();
+        let newest_first = sort::distinct(voters.into_iter().filter_map(meta_end));
         let first: BTreeSet<_> =
             newest_first.into_iter().take(missing).map(|(_, node)| node.clone()).collect();
         // With too few folders left for any majority, the nodes must run for `ringfort recover`.

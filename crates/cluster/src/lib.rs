@@ -4,6 +4,7 @@ pub mod config;
 pub mod folders;
 pub mod memory;
 pub mod meta;
+pub mod sort;
 
 // The unit tests cannot depend on `ringfort-samples`, whose types are those of another build of this crate.
 #[cfg(test)]

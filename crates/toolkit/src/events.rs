@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use ringfort_cluster::sort;
 use ringfort_session::{Event, EventKind, Sender};
 use serde::Serialize;
 
@@ -59,7 +60,7 @@ impl Merged {
 
 /// Orders events by time, drops copies, and joins the reports of one thing.
 pub fn merge(mut events: Vec<Event>) -> Vec<Merged> {
-    events.sort_by(|a, b| (a.id(), Reverse(a.count)).cmp(&(b.id(), Reverse(b.count))));
+    sort::by(&mut events, |a, b| (a.id(), Reverse(a.count)).cmp(&(b.id(), Reverse(b.count))));
     events.dedup_by(|a, b| a.id() == b.id());
     let mut all: Vec<Merged> = Vec::new();
     for event in events {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use ringfort_client::Login;
 use ringfort_client::terminal::escape;
+use ringfort_cluster::sort;
 use ringfort_resp::{Value, commands};
 use ringfort_wire::acl::{DEFAULT_USER, OPEN_LINE, USERS_BYTES_MAX, USERS_MAX, User, check_name};
 
@@ -297,7 +298,7 @@ fn edits(mut current: Users, wanted: Users, prunes: bool, own: &str) -> Vec<Edit
         wanted.0.into_iter().map(edit).filter(|edit| edit.was != edit.wanted).collect();
     let others = current.0.into_iter().filter(|(name, _)| prunes && name != DEFAULT_USER);
     edits.extend(others.map(|(name, user)| Edit { name, was: Some(user), wanted: None }));
-    edits.sort_by_key(|edit| edit.name == own);
+    sort::by_key(&mut edits, |edit| edit.name == own);
     edits
 }
 

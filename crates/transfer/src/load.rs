@@ -483,7 +483,7 @@ impl<'a> Loader<'a> {
         mut after_key: impl FnMut(),
     ) -> anyhow::Result<u64> {
         let mut keys = 0;
-        records::read(&input, &mut self.filter()?, None, |item| match item {
+        records::read(&input, &mut self.filter()?, None, &mut |item| match item {
             Item::Key(database, record) => {
                 keys += 1;
                 writer.put(database, record).map(|()| after_key())

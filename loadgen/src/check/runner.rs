@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::io::Write as _;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -16,7 +17,7 @@ use super::{
     CheckError, FIRST_CONNECT_MAX, KINDS, Locks, Options, Order, RECORDED_MAX, Report, Shared, appends,
     bank_client, cache, client, delivery, join, leader_writes, locks, probe, verify,
 };
-use crate::conn::Conn;
+use crate::conn::{Boxed, Conn};
 use crate::nemesis::Nemesis;
 use crate::routes::Routes;
 
@@ -26,6 +27,14 @@ use crate::routes::Routes;
 /// # Errors
 /// The options are invalid, or no target accepts the clients.
 pub fn run(options: &Options, end: impl Future<Output = ()> + Send) -> Result<Report, CheckError> {
+    run_until(options, Box::pin(end))
+}
+
+/// This is not generic, because the whole checker would be compiled again for each caller.
+fn run_until(
+    options: &Options,
+    end: Pin<Box<dyn Future<Output = ()> + Send + '_>>,
+) -> Result<Report, CheckError> {
     validate(options)?;
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("check".to_owned()).spawn_scoped(scope, move || {
@@ -72,7 +81,7 @@ fn validate(options: &Options) -> Result<(), CheckError> {
     Err(CheckError::Usage(problem))
 }
 
-async fn drive(options: &Options, end: impl Future<Output = ()>) -> Result<Report, CheckError> {
+async fn drive(options: &Options, end: Boxed<'_, ()>) -> Result<Report, CheckError> {
     let routes = connect_once(options).await?;
     let run = format!("{:016x}", run_id(options.seed));
     let newer = probe::supported_kinds(options, &run).await;

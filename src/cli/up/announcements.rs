@@ -53,7 +53,9 @@ impl Announcements {
 }
 
 fn folders(map: &ClusterMap) -> BTreeMap<NodeId, u128> {
-    map.nodes.iter().map(|node| (node.id.clone(), node.store_id)).collect()
+    let mut folders = BTreeMap::new();
+    folders.extend(map.nodes.iter().map(|node| (node.id.clone(), node.store_id)));
+    folders
 }
 
 #[cfg(test)]

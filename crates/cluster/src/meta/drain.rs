@@ -43,8 +43,8 @@ pub fn drain(map: &mut ClusterMap, node: &NodeId, is_drained: bool) -> Result<()
 pub(crate) fn deputize(map: &mut ClusterMap) -> bool {
     let tiers = Tiers::of(map);
     let ClusterMap { nodes, meta, groups, .. } = map;
-    let weights: BTreeMap<&NodeId, u64> =
-        nodes.iter().map(|node| (&node.id, node.weight.max(1).into())).collect();
+    let mut weights: BTreeMap<&NodeId, u64> = BTreeMap::new();
+    weights.extend(nodes.iter().map(|node| (&node.id, node.weight.max(1).into())));
     let mut leads: BTreeMap<NodeId, u64> = BTreeMap::new();
     let (mut is_changed, mut open) = (false, Vec::new());
     // Drop deputies that are no longer needed or valid, and count the leaders that are already decided.

@@ -12,6 +12,7 @@ use super::plan::meta_seats;
 use super::replace::can_lose;
 use crate::config::{Config, Durability, NodeConfig, OrAuto};
 use crate::memory::machine_id;
+use crate::sort;
 use ringfort_resp::level;
 use ringfort_ring::{NodeId, NodeSpec, PlaceError, place};
 use ringfort_wire::hello::ProbeAck;
@@ -136,7 +137,7 @@ pub fn first_map(
 
 fn formed_by(config: &Config, own: Own<'_>, stores: &[(NodeId, u128)]) -> Result<ClusterMap, PlaceError> {
     let mut specs: Vec<NodeSpec> = config.nodes.iter().map(NodeConfig::spec).collect();
-    specs.sort_by(|a, b| a.id.cmp(&b.id));
+    sort::by(&mut specs, |a, b| a.id.cmp(&b.id));
     let partitions = config.first_partitions(own.workers);
     let placement = place(None, &specs, partitions, config.cluster.replicas)?;
     let follows_nodes = own.level >= level::AUTOMATIC_RING;
@@ -172,7 +173,7 @@ fn formed_by(config: &Config, own: Own<'_>, stores: &[(NodeId, u128)]) -> Result
                 .map(|bytes| Machine { id: machine_id(&n.advertised_peer(), None), bytes }),
         })
         .collect();
-    nodes.sort_by(|a, b| a.id.cmp(&b.id));
+    sort::by(&mut nodes, |a, b| a.id.cmp(&b.id));
     let mut map = ClusterMap {
         cluster_id: own.cluster_id,
         name: config.cluster.name.clone(),

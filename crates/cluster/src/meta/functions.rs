@@ -1,6 +1,7 @@
 //! Applies changes to the function libraries in the cluster map. Each change is atomic, and takes effect once however
 //! often it is resent.
 
+use crate::sort;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::functions::{
     Action, Change, ChangeOutcome, FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, Library, TOO_LARGE,
@@ -46,7 +47,8 @@ pub fn change(map: &mut ClusterMap, change: &Change) -> Result<(), MetaError> {
 /// Returns the libraries after a change, or Redis's error text. A library whose code is unchanged keeps its version, so
 /// that no partition has to log it again.
 fn changed(present: &[Library], change: &Change, version: u64) -> Result<Vec<Library>, String> {
-    let mut staying: BTreeMap<_, _> = present.iter().map(|library| (&library.name, library)).collect();
+    let mut staying = BTreeMap::new();
+    staying.extend(present.iter().map(|library| (&library.name, library)));
     let mut new = BTreeMap::new();
     for library @ Library { name, .. } in &change.libraries {
         let old = staying.remove(name);
@@ -69,7 +71,7 @@ fn changed(present: &[Library], change: &Change, version: u64) -> Result<Vec<Lib
     let staying = staying.into_values().filter(|_| change.action != Action::Flush).cloned();
     let mut libraries: Vec<Library> = staying.chain(new.into_values()).collect();
     check(&libraries)?;
-    libraries.sort_by(|a, b| a.name.cmp(&b.name));
+    sort::by(&mut libraries, |a, b| a.name.cmp(&b.name));
     Ok(libraries)
 }
 

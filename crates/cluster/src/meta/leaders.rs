@@ -9,6 +9,7 @@
 use super::drain::deputize;
 use crate::config::leaders::LEADERS_AUTO;
 use crate::config::{NAME_BYTES_MAX, ZONE_BYTES_MAX};
+use crate::sort;
 use ringfort_ring::{NodeId, NodeSpec, PartitionId};
 use ringfort_wire::map::MapGroup;
 use ringfort_wire::meta::MetaError;
@@ -52,13 +53,11 @@ impl Succession {
             _ if members.iter().any(|node| node.zone == name) => (name, true),
             _ => return Self::default(),
         };
-        let mut by_name: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
-        for node in holders() {
-            let name = if is_by_zone { &node.zone } else { &node.id.0 };
-            by_name.entry(name.clone()).or_default().push(node.id.clone());
-        }
-        let from_first = by_name.split_off(first);
-        Self { is_by_zone, entries: from_first.into_iter().chain(by_name).collect() }
+        let name = |node: &NodeSpec| if is_by_zone { node.zone.clone() } else { node.id.0.clone() };
+        let mut entries = sort::groups(holders().map(|node| (name(node), node.id.clone())));
+        let before_first = entries.partition_point(|(name, _)| **name < *first);
+        entries.rotate_left(before_first);
+        Self { is_by_zone, entries }
     }
 
     /// The node that is to lead all that it holds; `None` if several nodes share the leaders.

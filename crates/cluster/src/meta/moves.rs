@@ -37,6 +37,7 @@ use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::{BTreeMap, VecDeque};
 
 use super::plan::FORMER_NODES_MAX;
+use crate::sort;
 use room::{Exchange, MoveCapacity, StartedMove};
 
 #[cfg(test)]
@@ -211,7 +212,8 @@ fn begin_moves(map: &mut ClusterMap, epoch: u64) -> bool {
     let mut exchanges = Vec::new();
     let may_grow_in_steps = map.rules().recovers_without_lost_nodes();
     let nodes = map.nodes.iter().filter(|_| map.rules().exchanges_within_zones());
-    let zones: BTreeMap<NodeId, String> = nodes.map(|node| (node.id.clone(), node.zone.clone())).collect();
+    let mut zones = BTreeMap::new();
+    zones.extend(nodes.map(|node| (node.id.clone(), node.zone.clone())));
     // Collect the possible next steps of settled groups, and redirect unsettled ones whose target has changed.
     for (at, group) in groups_mut(map).enumerate() {
         let Some(target) = group.target.clone().filter(|_| !group.is_recovering()) else { continue };
@@ -260,7 +262,7 @@ fn seat(group: &mut MapGroup, target: &Seats, mut seats: Vec<MapSeat>) {
         };
         group.leader = next_leader.unwrap_or(&target.leader).clone();
     }
-    seats.sort_by(|a, b| a.node.cmp(&b.node));
+    sort::by(&mut seats, |a, b| a.node.cmp(&b.node));
     group.set_seats(seats);
 }
 
@@ -273,7 +275,7 @@ fn turned(group: &MapGroup, target: &Seats, room: &mut MoveCapacity) -> Option<V
     let (mut seats, mut strays): (Vec<MapSeat>, Vec<MapSeat>) =
         group.seats.iter().cloned().partition(is_wanted);
     // Strays are seats outside the target. Give up first those that are not yet known to vote.
-    strays.sort_by_key(|seat| !group.is_unproven(seat.replica));
+    sort::by_key(&mut strays, |seat| !group.is_unproven(seat.replica));
     let mut strays = VecDeque::from(strays);
     let is_missing = |seats: &[MapSeat], node: &NodeId| seats.iter().all(|seat| seat.node != *node);
     let mut is_changed = false;
@@ -386,7 +388,7 @@ pub(super) fn set_members(map: &mut ClusterMap, wanted: &[Member], replicas: u16
             machine: old.and_then(|old| old.machine),
         });
     }
-    nodes.sort_by(|a, b| a.id.cmp(&b.id));
+    sort::by(&mut nodes, |a, b| a.id.cmp(&b.id));
     map.nodes = nodes;
 }
 

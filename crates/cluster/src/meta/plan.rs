@@ -24,6 +24,7 @@ use super::leaders::Succession;
 use super::moves::{aim_of, set_members};
 use super::zones::{self, ZoneLoss};
 use crate::config::{Config, Durability, Place};
+use crate::sort;
 use ringfort_ring::room::Sizes;
 use ringfort_ring::zones::zone_seats_max;
 use ringfort_ring::{
@@ -422,7 +423,7 @@ pub(crate) fn placement_of(map: &ClusterMap) -> Placement {
     Placement { partitions: map.groups.iter().map(aim_of).collect() }
 }
 
-fn weights(wanted: &Wanted) -> BTreeMap<&NodeId, u32> {
+fn weights(wanted: &Wanted) -> Vec<(&NodeId, u32)> {
     wanted.nodes.iter().map(|(id, node)| (id, node.weight)).collect()
 }
 
@@ -450,7 +451,7 @@ pub(crate) fn meta_seats(now: Option<&Seats>, nodes: &[NodeSpec], replicas: u16)
         chosen.push(left.swap_remove(best));
     }
     let mut replicas: Vec<NodeId> = chosen.into_iter().map(|node| node.id.clone()).collect();
-    replicas.sort_unstable();
+    sort::by(&mut replicas, Ord::cmp);
     let leader = now.map(|now| &now.leader).filter(|leader| replicas.contains(leader));
     let leader = leader.or_else(|| replicas.first()).cloned().unwrap_or(NodeId(String::new()));
     Seats { replicas, leader }

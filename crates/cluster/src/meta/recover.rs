@@ -18,6 +18,7 @@
 //! election, the most up-to-date log (by term, then index) holds every committed entry that has survived.
 
 use super::{moves, successor};
+use crate::sort;
 use ringfort_resp::Rules;
 use ringfort_ring::NodeId;
 use ringfort_wire::map::succession::is_stopped;
@@ -205,10 +206,10 @@ pub(super) fn recover_among(
     // The founder takes one place in the target. The failure detector replaces the other nodes that are down.
     let mut aim = moves::aim_of(group);
     if !aim.replicas.contains(&founder) {
-        aim.replicas.sort_by_key(|node| !running.contains(node));
+        sort::by_key(&mut aim.replicas, |node| !running.contains(node));
         aim.replicas.pop();
         aim.replicas.push(founder.clone());
-        aim.replicas.sort();
+        sort::by(&mut aim.replicas, Ord::cmp);
     }
     aim.leader.clone_from(&founder);
     successor::restart_empty(group, &founder, &mut map.next_replica, at_ms);
@@ -292,7 +293,7 @@ fn start_next_incarnation(group: &mut MapGroup, next_replica: &mut u64, at_ms: u
     {
         seats.push(MapSeat { node: from.node.clone(), replica: *next_replica });
         *next_replica += 1;
-        seats.sort_by(|a, b| a.node.cmp(&b.node));
+        sort::by(&mut seats, |a, b| a.node.cmp(&b.node));
     }
     group.refound(seats, recovery);
 }

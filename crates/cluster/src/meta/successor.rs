@@ -14,6 +14,7 @@
 //! The lost nodes may be a majority of the old cluster, and may return. The new cluster id keeps their links out.
 
 use super::{moves, recover, split};
+use crate::sort;
 use ringfort_resp::{Rules, level};
 use ringfort_ring::{NodeId, Seats};
 use ringfort_wire::ClusterMap;
@@ -54,7 +55,7 @@ pub fn first_map(
     let substitutes = survivors.iter().filter(|id| old.node(id).is_some()).cycle();
     for (group, substitute) in map.groups.iter_mut().zip(substitutes) {
         let mut seats: Vec<MapSeat> = surviving_seats(group, survivors).cloned().collect();
-        seats.sort_by(|a, b| a.node.cmp(&b.node));
+        sort::by(&mut seats, |a, b| a.node.cmp(&b.node));
         if seats.is_empty() {
             restart_empty(group, substitute, &mut map.next_replica, at_ms);
             continue;

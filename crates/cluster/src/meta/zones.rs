@@ -1,9 +1,9 @@
 //! Says what the loss of a zone would stop. Plans, `status`, the events and the metrics all use this verdict.
 
 use super::partitions_named;
+use crate::sort;
 use ringfort_ring::{NodeId, NodeSpec, Seats};
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Ends each sentence on a zone.
 pub const ZONE_LOST: &str = "if that zone is lost";
@@ -21,10 +21,9 @@ pub struct ZoneLoss {
 
 /// The loss of each zone, whether it stops anything or not. A cluster with one zone has no zones to lose.
 pub fn losses(nodes: &[NodeSpec], partitions: &[Seats], meta: Option<&Seats>) -> Vec<ZoneLoss> {
-    let zone_of: BTreeMap<&NodeId, &str> = nodes.iter().map(|node| (&node.id, &*node.zone)).collect();
-    let zones: BTreeSet<&str> = zone_of.values().copied().collect();
-    let loss = |zone: &&str| {
-        let stops = |seats: &Seats| !seats.survives(|node| zone_of.get(node) == Some(zone));
+    let zones = sort::groups(nodes.iter().map(|node| (&*node.zone, &node.id)));
+    let loss = |(zone, members): &(&str, Vec<&NodeId>)| {
+        let stops = |seats: &Seats| !seats.survives(|node| members.contains(&node));
         let stopped = (0..).zip(partitions).filter(|(_, seats)| stops(seats)).map(|(id, _)| id).collect();
         ZoneLoss { zone: (*zone).to_owned(), stopped, stops_meta_group: meta.is_some_and(stops) }
     };

@@ -10,6 +10,7 @@ pub use retry::{Retry, is_retryable};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use ringfort_cluster::sort;
 use ringfort_resp::reply::Value;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::ClusterMap;
@@ -120,7 +121,7 @@ impl Cluster {
     /// The command has failed on all nodes.
     pub fn ask_any(&self, command: &[&str]) -> anyhow::Result<Value> {
         let mut nodes: Vec<_> = self.map.nodes.iter().zip(&self.views).collect();
-        nodes.sort_by_key(|(_, view)| std::cmp::Reverse(view.as_ref().map(|view| view.map.epoch)));
+        sort::by_key(&mut nodes, |(_, view)| std::cmp::Reverse(view.as_ref().map(|view| view.map.epoch)));
         ask_in_turn(nodes.into_iter().map(|(node, _)| node), name_of, |node| connect_to(node)?.call(command))
     }
 }

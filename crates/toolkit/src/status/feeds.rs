@@ -1,6 +1,7 @@
 //! Describes the feeds, and the fence of a cut-over. Does no I/O.
 
 use ringfort_client::terminal::escape;
+use ringfort_cluster::sort;
 use ringfort_engine::worker::feed_reports::FeedStatus;
 use ringfort_wire::feed::KEEP_MS;
 use ringfort_wire::following::Fence;
@@ -11,7 +12,7 @@ use crate::terminal::output::{bytes, grouped};
 /// Keeps the latest of the nodes' reports of each feed.
 pub(super) fn latest<'a>(reports: impl Iterator<Item = &'a FeedStatus>) -> Vec<FeedStatus> {
     let mut feeds: Vec<FeedStatus> = reports.cloned().collect();
-    feeds.sort_by_key(|feed| (feed.id.clone(), feed.age_ms));
+    sort::by_key(&mut feeds, |feed| (feed.id.clone(), feed.age_ms));
     feeds.dedup_by(|one, other| one.id == other.id);
     for feed in &mut feeds {
         // However few the writes are, the nodes stop recording for a feed that has been silent for that long.

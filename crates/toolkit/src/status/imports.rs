@@ -1,5 +1,6 @@
 //! Describes the lag of the live imports. Does no I/O.
 
+use ringfort_cluster::sort;
 use ringfort_engine::worker::import_reports::ImportStatus;
 
 use crate::terminal::progress::duration;
@@ -10,7 +11,7 @@ const BEHIND_MS: u64 = 60_000;
 /// Keeps the latest of the nodes' reports of each import. A node that has just started must not hide a silence.
 pub(super) fn latest<'a>(reports: impl Iterator<Item = &'a ImportStatus>) -> Vec<ImportStatus> {
     let mut imports: Vec<ImportStatus> = reports.copied().collect();
-    imports.sort_by_key(|import| (import.number(), import.reported_lag_ms.is_none(), import.age_ms));
+    sort::by_key(&mut imports, |import| (import.number(), import.reported_lag_ms.is_none(), import.age_ms));
     imports.dedup_by_key(|import| import.number());
     imports
 }

@@ -1,7 +1,6 @@
 //! Sums up what the nodes report of transactions over several slots, and describes stuck slots. Does no I/O.
 
-use std::collections::BTreeSet;
-
+use ringfort_cluster::sort;
 use ringfort_engine::shard::{ProxyScript, StuckSlots};
 use ringfort_engine::worker::shared::node_report::Transactions;
 
@@ -11,7 +10,7 @@ pub(super) fn sum<'a>(nodes: impl Iterator<Item = &'a Transactions> + Clone) -> 
     let sum = |of: fn(&Transactions) -> u64| nodes.clone().map(of).fold(0, u64::saturating_add);
     let mut stuck: Vec<_> = nodes.clone().flat_map(|node| node.stuck.iter().copied()).collect();
     // A leader that does not know yet that it is deposed reports the same partition as its successor.
-    stuck.sort_by_key(|stuck| stuck.partition);
+    sort::by_key(&mut stuck, |stuck| stuck.partition);
     stuck.dedup_by_key(|stuck| stuck.partition);
     Transactions {
         held_slots: sum(|node| node.held_slots),
@@ -59,8 +58,7 @@ pub(super) fn problems(transactions: &Transactions) -> Vec<String> {
             partition.0, home.0
         ))
     };
-    let homes: BTreeSet<_> = transactions.stuck.iter().map(|stuck| stuck.home).collect();
-    homes
+    sort::distinct(transactions.stuck.iter().map(|stuck| stuck.home))
         .into_iter()
         .filter_map(sentence)
         .chain(transactions.scripts.iter().filter_map(long_script))

@@ -1,12 +1,11 @@
 //! Formats a [`Status`] as text. Does no I/O.
 
-use std::collections::BTreeSet;
-
 use super::health::{Health, durability_sentence};
 use super::merge::{NodeState, NodeStatus, Status};
 use super::{Section, memory, recovery};
 use crate::status::upgrade::Upgrade;
 use crate::terminal::output::{Cell, Column, Paint, Style, bytes, cut, fitted_table, grouped, wrap};
+use ringfort_cluster::sort;
 
 const COLUMNS: [Column<NodeStatus>; 12] = [
     Column { head: "NODE", is_right: false, cell: |node| Cell::plain(&node.id) },
@@ -144,8 +143,8 @@ pub(super) fn sections(status: &Status) -> Vec<Section> {
 
 /// Formats the nodes' versions and the cluster's feature level. Empty if no node answered.
 fn versions(status: &Status) -> String {
-    let versions: BTreeSet<&str> = status.nodes.iter().filter_map(|node| node.version.as_deref()).collect();
-    let versions = versions.into_iter().collect::<Vec<_>>().join(" and ");
+    let versions =
+        sort::distinct(status.nodes.iter().filter_map(|node| node.version.as_deref())).join(" and ");
     if versions.is_empty() {
         versions
     } else {

@@ -1,10 +1,10 @@
 //! Probes the leaders in rounds, until their log indexes [divide no transaction](ringfort_engine::shard::backup::is_cut).
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
+use ringfort_cluster::sort;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::shard::backup::{Probe, is_cut};
 use ringfort_ring::PartitionId;
@@ -106,14 +106,17 @@ fn probe_with_pause(leaders: &[Leader<'_>], mut previous: Vec<Probe>) -> anyhow:
 }
 
 fn connect_to_leaders(cluster: &Cluster) -> anyhow::Result<Vec<Leader<'_>>> {
-    let mut led = BTreeMap::new();
+    let mut led: Vec<(&MapNode, Vec<PartitionId>)> = Vec::new();
     for partition in cluster.map.partitions.iter() {
         let node = cluster.leader_of(partition);
         let node =
             node.with_context(|| format!("partition {} has no leader: see `ringfort status`", partition.0))?;
-        led.entry(&node.id).or_insert_with(|| (node, Vec::new())).1.push(partition);
+        match led.iter_mut().find(|(leader, _)| leader.id == node.id) {
+            Some((_, partitions)) => partitions.push(partition),
+            None => led.push((node, vec![partition])),
+        }
     }
-    let leaders = in_parallel(&led.into_values().collect::<Vec<_>>(), |&(node, ref partitions)| {
+    let leaders = in_parallel(&led, |&(node, ref partitions)| {
         let connection =
             Mutex::new(Node::connect(node, cluster.map.splits()).with_context(|| name_of(node))?);
         Ok(Leader { node, connection, partitions: partitions.clone() })
@@ -124,18 +127,18 @@ fn connect_to_leaders(cluster: &Cluster) -> anyhow::Result<Vec<Leader<'_>>> {
 /// Runs one round, on all leaders at once. Returns the probes by partition.
 fn probe_all(leaders: &[Leader<'_>], request: Request) -> anyhow::Result<Vec<Probe>> {
     let answers = in_parallel(leaders, |leader| leader.connection.lock().exchange(&leader.requests(request)));
-    let mut probes = BTreeMap::new();
+    let mut probes = Vec::new();
     for (leader, replies) in leaders.iter().zip(answers) {
         for (partition, reply) in leader.partitions.iter().zip(replies.with_context(|| name_of(leader.node))?)
         {
             let probe = Probe::of_reply(&reply).ok_or_else(|| unexpected(&reply));
-            probes.insert(
-                partition.0,
-                probe.with_context(|| format!("partition {} on {}", partition.0, name_of(leader.node)))?,
-            );
+            let probe =
+                probe.with_context(|| format!("partition {} on {}", partition.0, name_of(leader.node)))?;
+            probes.push((partition.0, probe));
         }
     }
-    Ok(probes.into_values().collect())
+    sort::by_key(&mut probes, |(partition, _)| *partition);
+    Ok(probes.into_iter().map(|(_, probe)| probe).collect())
 }
 
 impl Leader<'_> {

@@ -3,11 +3,11 @@
 mod events;
 mod until;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ringfort_cluster::meta::partitions_named;
+use ringfort_cluster::sort;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::files::folder_of;
 use ringfort_engine::folder::StoppedFolder;
@@ -229,7 +229,7 @@ impl<'a> Reader<'a> {
 
     fn read_partitions(&mut self) -> StoredPartitions<'a> {
         let mut partitions = StoredPartitions::new(self.map.partitions, self.map.implied_tags().clone());
-        let mut by_loss: BTreeMap<String, Vec<u16>> = BTreeMap::new();
+        let mut lost = Vec::new();
         for partition in self.map.partitions.iter() {
             let group = GroupId::of(partition);
             let added = self.replica(group).and_then(|replica| {
@@ -246,9 +246,10 @@ impl<'a> Reader<'a> {
                 }
                 Err(why) => format!("missing: {why}"),
             };
-            by_loss.entry(loss).or_default().push(partition.0);
+            lost.push((loss, partition.0));
         }
-        self.losses.extend(by_loss.iter().map(|(loss, of)| format!("{} {loss}", partitions_named(of))));
+        self.losses
+            .extend(sort::groups(lost).iter().map(|(loss, of)| format!("{} {loss}", partitions_named(of))));
         partitions
     }
 
@@ -352,7 +353,7 @@ impl<'a> Reader<'a> {
     /// whose logs were used.
     fn summarise(&self, cut: &StoredCut, left_out: u64, may_be_behind: bool, nodes: &[String]) {
         let (map, node) = (&self.map, &self.folder.node);
-        let completed = cut.completed.iter().map(|(id, _)| id).collect::<BTreeSet<_>>().len();
+        let completed = sort::distinct(cut.completed.iter().map(|(id, _)| id)).len();
         let missing: Vec<_> =
             map.partitions.iter().filter(|p| !cut.indexes.contains_key(p)).map(|p| p.0).collect();
         let mut text = format!(

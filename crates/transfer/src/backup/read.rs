@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
+use ringfort_client::routes::Pool;
+use ringfort_cluster::sort;
 use ringfort_engine::shard::backup::{Replay, ReplayError};
 use ringfort_engine::shard::machine::PartitionMachine;
 use ringfort_resp::reply::Value;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_toolkit::access::cluster::{Cluster, name_of};
+use ringfort_toolkit::access::find::address_of;
 use ringfort_toolkit::status::following::databases_named;
 use ringfort_toolkit::terminal::progress::Progress;
 use ringfort_wire::backup::{PIECE_BYTES_MAX, Request};
@@ -34,7 +37,7 @@ pub(crate) fn each_partition(
     mut take: impl FnMut(&PartitionMachine) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let mut reader =
-        Reader { cluster, cut, progress, connections: BTreeMap::new(), failures: BTreeMap::new() };
+        Reader { cluster, cut, progress, connections: Pool::new(usize::MAX), failures: BTreeMap::new() };
     for partition in cluster.map.partitions.iter() {
         let machine = reader.read(partition)?;
         pins.release_through(partition);
@@ -60,7 +63,7 @@ struct Reader<'a> {
     cut: &'a Cut,
     progress: &'a Progress,
     /// The connections that have no request in flight.
-    connections: BTreeMap<&'a NodeId, Node>,
+    connections: Pool<Node>,
     /// How often each node has failed.
     failures: BTreeMap<&'a NodeId, u32>,
 }
@@ -76,7 +79,7 @@ impl<'a> Reader<'a> {
         loop {
             // A node that hangs costs a timeout, so it comes last once it has failed. The leader is sure to have the cut.
             let mut nodes: Vec<_> = cluster.replicas_of(partition).collect();
-            nodes.sort_by_key(|node| (self.failures.get(&node.id).copied(), Some(&node.id) != leader));
+            sort::by_key(&mut nodes, |node| (self.failures.get(&node.id).copied(), Some(&node.id) != leader));
             let mut errors = Vec::new();
             for node in nodes {
                 match self.read_from(node, partition) {
@@ -109,7 +112,7 @@ impl<'a> Reader<'a> {
         let splits = self.cluster.map.splits();
         // After an error the connection is dropped, since replies may still be on their way.
         let mut connection =
-            self.connections.remove(&node.id).map_or_else(|| Node::connect(node, splits), Ok)?;
+            self.connections.take(address_of(node)).map_or_else(|| Node::connect(node, splits), Ok)?;
         let (backup, bytes) = (self.cut.backup, PIECE_BYTES_MAX as u64);
         let piece = |number: u64| (partition, Request::Read { backup, offset: number * bytes, bytes });
         let first: Vec<_> =
@@ -138,7 +141,7 @@ impl<'a> Reader<'a> {
         }
         // These pieces lie beyond the end.
         (1..PIECES_IN_FLIGHT).try_for_each(|_| connection.receive().map(drop))?;
-        self.connections.insert(&node.id, connection);
+        self.connections.put(address_of(node), connection);
         replay.finish(&self.cut.probes[usize::from(partition.0)]).map_err(unusable)
     }
 }

@@ -5,6 +5,7 @@
 //! # Invariants
 //! - A key that has differed in the same way at every look is never let through for lack of time.
 
+use ringfort_cluster::sort;
 use std::time::Duration;
 
 use super::{Omission, Omissions, Tolerance};
@@ -95,7 +96,7 @@ impl<'a> Sample<'a> {
             sample.drop_unreadable(&mut suspects);
         }
         // Behind the fence, the time goes first to the likely differences, and then to the small keys.
-        suspects.sort_by_key(|it| {
+        sort::by_key(&mut suspects, |it| {
             (
                 !it.has_lasted(),
                 it.finding.as_ref().is_none_or(|finding| finding.is_large),
@@ -154,7 +155,7 @@ impl<'a> Sample<'a> {
             self.failure = Some(format!("{error:#}"));
         }
         // SCAN may return a key twice.
-        keys.sort_by(|one, other| {
+        sort::by(&mut keys, |one, other| {
             (one.databases.cluster, &one.name).cmp(&(other.databases.cluster, &other.name))
         });
         keys.dedup();

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use ringfort_cluster::sort;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_resp::Value;
 use ringfort_ring::NodeId;
@@ -76,7 +77,7 @@ pub(super) fn keep_all(shared: &Shared) {
 pub(super) fn ask_any<T>(shared: &Shared, query: impl Fn(Client) -> anyhow::Result<T>) -> anyhow::Result<T> {
     let (map, states) = (shared.map(), shared.nodes.lock().clone());
     let mut nodes: Vec<_> = map.nodes.iter().collect();
-    nodes.sort_by_key(|node| states.get(&node.id).is_none_or(|state| state.failure.is_some()));
+    sort::by_key(&mut nodes, |node| states.get(&node.id).is_none_or(|state| state.failure.is_some()));
     ask_in_turn(nodes, |node| format!("node {}", node.id), |node| query(connect(address_of(node))?))
 }
 

@@ -104,7 +104,9 @@ impl Shared {
         work: impl FnOnce(&Arc<Self>) + Send + 'static,
     ) -> anyhow::Result<()> {
         let shared = Arc::clone(self);
-        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || work(&shared));
+        // With a box, the large code that starts a thread is compiled once.
+        let work: Box<dyn FnOnce() + Send> = Box::new(move || work(&shared));
+        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(work);
         thread.map(drop).context("cannot start a thread")
     }
 

@@ -3,11 +3,12 @@
 //! Nobody tells the import of a failover, because it has no port that Sentinel or a cluster could reach. So it remembers the
 //! replicas that the primary lists, and recognises a promoted one by its former replication id.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use ringfort_cluster::sort;
 use ringfort_toolkit::access::find::in_parallel;
 use ringfort_toolkit::process::pause;
 
@@ -134,8 +135,8 @@ pub(super) fn follow_failover(live: &Live<'_>, feed: &Feed<'_>, address: &str, i
             live.source.owner_of(&feed.primary.slots, nodes.filter(|node| node != address || info.is_some()))
         }
     };
-    let candidates: BTreeSet<String> = feed.servers.others().into_iter().chain(named.clone()).collect();
-    let candidates: Vec<String> = candidates.into_iter().filter(|candidate| candidate != address).collect();
+    let mut candidates = sort::distinct(feed.servers.others().into_iter().chain(named.clone()));
+    candidates.retain(|candidate| candidate != address);
     let id = feed.servers.id();
     let rank = |candidate: &str, info: &Info| {
         let is_named = named.as_deref() == Some(candidate);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use ringfort_client::Url;
 use ringfort_client::routes::parse_cluster_slots;
+use ringfort_cluster::sort;
 use ringfort_ring::SLOTS;
 use ringfort_toolkit::access::client::{Client, Closed};
 use ringfort_toolkit::terminal::progress::{Progress, Total};
@@ -258,7 +259,7 @@ impl Source {
         };
         let mut rows = parse_cluster_slots(&reply, &self.first.address)
             .context("its reply to CLUSTER SLOTS is malformed")?;
-        rows.sort_by_key(|(slots, _)| *slots.start());
+        sort::by_key(&mut rows, |(slots, _)| *slots.start());
         let (mut primaries, mut next) = (Vec::<Primary>::new(), 0);
         for (slots, address) in rows {
             anyhow::ensure!(*slots.start() == next, "no primary of its cluster has slot {next}");

@@ -22,6 +22,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
+use ringfort_cluster::sort;
 use ringfort_engine::files::{self, ReplaceOptions};
 use ringfort_net::system::random;
 use ringfort_store::DATABASES;
@@ -107,7 +108,7 @@ impl State {
         let lock = files::lock(&dir.join("lock"))?.context("another process is using it")?;
         files::make_private(dir, |name| ["lock", STATE, FUNCTIONS].contains(&name));
         let mut mappings: Vec<_> = options.databases.iter().map(|it| (it.from, it.to)).collect();
-        mappings.sort_unstable();
+        sort::by(&mut mappings, Ord::cmp);
         let selection = (options.only, mappings);
         let saved: Saved = read_json(dir, STATE)?;
         anyhow::ensure!(

@@ -135,7 +135,7 @@ pub(super) fn length(value: &Value) -> Option<(Command, usize)> {
 ///
 /// # Errors
 /// The sink fails.
-pub(super) fn write(record: &KeyRecord, sink: &mut impl Sink) -> anyhow::Result<()> {
+pub(super) fn write(record: &KeyRecord, sink: &mut dyn Sink) -> anyhow::Result<()> {
     let (key, expiry) = (&record.key[..], record.expires_ms.map(|at| at.to_string()));
     match (&record.value, &expiry) {
         (Content::Plain(value), _) if is_large(value) => {
@@ -152,18 +152,18 @@ pub(super) fn write(record: &KeyRecord, sink: &mut impl Sink) -> anyhow::Result<
 
 /// Writes the command that sets a key's expiry. For a value in pieces it comes last, or the pieces after the
 /// expiry would form a key that never expires.
-pub(super) fn write_expiry(record: &KeyRecord, sink: &mut impl Sink) -> anyhow::Result<()> {
+pub(super) fn write_expiry(record: &KeyRecord, sink: &mut dyn Sink) -> anyhow::Result<()> {
     let expire = |at: u64| sink.command(Command::PExpireAt, &[&record.key, at.to_string().as_bytes()]);
     record.expires_ms.map_or(Ok(()), expire)
 }
 
-fn restore(key: &[u8], value: &Content, expiry: &str, sink: &mut impl Sink) -> anyhow::Result<()> {
+fn restore(key: &[u8], value: &Content, expiry: &str, sink: &mut dyn Sink) -> anyhow::Result<()> {
     let payload = value.payload();
     sink.command(Command::Restore, &[key, expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"])
 }
 
 /// Writes the pieces that replace a key with a value, without its expiry.
-pub(super) fn write_pieces(key: &[u8], value: &Value, sink: &mut impl Sink) -> anyhow::Result<()> {
+pub(super) fn write_pieces(key: &[u8], value: &Value, sink: &mut dyn Sink) -> anyhow::Result<()> {
     sink.command(Command::Unlink, &[key])?;
     sink.end_piece()?;
     let mut pieces = Pieces { key, sink, bytes: 0, args: 0 };
@@ -227,15 +227,15 @@ pub(super) fn write_pieces(key: &[u8], value: &Value, sink: &mut impl Sink) -> a
 }
 
 /// The pieces of one key.
-struct Pieces<'a, S> {
+struct Pieces<'a> {
     key: &'a [u8],
-    sink: &'a mut S,
+    sink: &'a mut dyn Sink,
     /// The size of the current piece.
     bytes: usize,
     args: usize,
 }
 
-impl<S: Sink> Pieces<'_, S> {
+impl Pieces<'_> {
     /// Adds a command on the key to the current piece.
     fn command<'b>(
         &mut self,

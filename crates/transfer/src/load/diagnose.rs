@@ -3,6 +3,7 @@
 use std::io::Read;
 use std::path::Path;
 
+use ringfort_cluster::sort;
 use ringfort_rdb::{FileError, ReadError};
 
 use super::quoted;
@@ -107,7 +108,7 @@ pub(super) fn of_folder(path: &Path) -> String {
     let names =
         std::fs::read_dir(path).into_iter().flatten().flatten().take(10_000).map(|entry| entry.path());
     let mut names: Vec<_> = names.collect();
-    names.sort();
+    sort::by(&mut names, Ord::cmp);
     let with = |extension: &str| names.iter().find(|name| name.extension().is_some_and(|it| it == extension));
     match (with("manifest"), with("rdb")) {
         (Some(_), _) => format!(

@@ -35,7 +35,7 @@ const ASKED_KEYS: usize = 8192;
 const ASKED_BYTES: usize = 4 << 20;
 
 /// Writes the one command that creates a small key. It answers OK only if the key was absent.
-pub(super) fn write(record: &KeyRecord, sink: &mut impl Sink) -> anyhow::Result<()> {
+pub(super) fn write(record: &KeyRecord, sink: &mut dyn Sink) -> anyhow::Result<()> {
     let (key, expiry) = (&record.key[..], record.expires_ms.map(|at| at.to_string()));
     match (&record.value, expiry.as_deref()) {
         (Content::Plain(Value::String(string)), None) => sink.command(Command::Set, &[key, string, b"NX"]),

@@ -49,7 +49,7 @@ impl Input {
     ) -> anyhow::Result<Codes> {
         let mut codes = Codes::new();
         self.file.rewind()?;
-        read(self, &mut Filter::new(options, expired)?, Some(progress), |item| {
+        read(self, &mut Filter::new(options, expired)?, Some(progress), &mut |item| {
             match item {
                 Item::Key(database, record) => take(database, &record.key)?,
                 Item::Library(code) => codes.extend(named(code).map(|library| (library.name, library.code))),
@@ -70,7 +70,7 @@ pub(super) fn read(
     input: &Input,
     filter: &mut Filter,
     progress: Option<&Progress>,
-    mut take: impl FnMut(Item<'_>) -> anyhow::Result<()>,
+    take: &mut dyn FnMut(Item<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let mut file = &input.file;
     let unread = |error: std::io::Error| anyhow::anyhow!("cannot read the file: {}", reason(&error));
@@ -84,7 +84,7 @@ pub(super) fn read(
         reader.push(&buffer[..len]);
         pushed += len as u64;
         let mut keys = 0;
-        let has_ended = take_records(&mut reader, input, filter, |item| {
+        let has_ended = take_records(&mut reader, input, filter, &mut |item| {
             keys += u64::from(matches!(item, Item::Key(..)));
             take(item)
         })?;
@@ -115,7 +115,7 @@ fn take_records(
     reader: &mut FileReader,
     input: &Input,
     filter: &mut Filter,
-    mut take: impl FnMut(Item<'_>) -> anyhow::Result<()>,
+    take: &mut dyn FnMut(Item<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<bool> {
     loop {
         match reader.next_record() {

@@ -104,7 +104,7 @@ impl Survey {
         progress: &Progress,
     ) -> anyhow::Result<()> {
         let mut misplaced = 0;
-        records::read(input, filter, Some(progress), |item| {
+        records::read(input, filter, Some(progress), &mut |item| {
             match item {
                 Item::Key(database, record) => return self.add_key(database, record),
                 Item::Library(code) => {
@@ -333,9 +333,10 @@ impl Survey {
     /// The fields of the result with `--json`.
     pub(super) fn json(&self) -> serde_json::Value {
         let databases = self.databases.iter().map(|(database, counts)| {
-            let types: BTreeMap<&str, u64> = self.shown_types().zip(counts.types).collect();
             let mut json = json!(counts);
-            (json["database"], json["types"]) = (json!(database), json!(types));
+            json["database"] = json!(database);
+            json["types"] = json!({});
+            self.shown_types().zip(counts.types).for_each(|(name, keys)| json["types"][name] = json!(keys));
             json
         });
         json!({

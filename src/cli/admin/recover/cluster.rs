@@ -1,7 +1,8 @@
 //! Recovers a cluster whose meta group has lost its majority. [`ringfort_cluster::meta::successor`] describes the protocol.
 
+use ringfort_cluster::sort;
 use ringfort_resp::level::OLDEST_SERVED;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -84,11 +85,7 @@ pub(super) fn run(target: &Target, status: &Status, consent: Option<Consent>) ->
     let map = wait(&meta_group, &config, first, &loss.survivors).context(
         "the recovery has not finished; it goes on while the survivors run, as `ringfort status` shows",
     )?;
-    let mut by_source: BTreeMap<String, Vec<u16>> = BTreeMap::new();
-    for (partition, group) in (0..).zip(&map.groups) {
-        by_source.entry(super::restarted_with(group)).or_default().push(partition);
-    }
-    for (with, partitions) in by_source {
+    for (with, partitions) in sort::groups(map.groups.iter().map(super::restarted_with).zip(0..)) {
         out(&format!("{} restarted with {with}", partitions_named(&partitions)));
     }
     out(&format!(
@@ -127,11 +124,8 @@ impl Loss {
     fn describe(&self) -> Vec<String> {
         let (lost, left) = (names(&self.lost), names(&self.survivors));
         let mut lines = vec![format!("the meta group has lost its majority; lost: {lost}; left: {left}")];
-        let mut by_remains: BTreeMap<Remains, Vec<u16>> = BTreeMap::new();
-        for (partition, group) in (0..).zip(&self.map.groups) {
-            by_remains.entry(Remains::of(group, &self.survivors)).or_default().push(partition);
-        }
-        for (remains, partitions) in by_remains {
+        let remains = self.map.groups.iter().map(|group| Remains::of(group, &self.survivors));
+        for (remains, partitions) in sort::groups(remains.zip(0..)) {
             let what = match remains {
                 Remains::Nothing => "no replica is left, so all keys are lost",
                 _ if self.map.empties_lost_partitions() => {

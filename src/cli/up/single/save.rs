@@ -8,7 +8,6 @@
 //!   else to `original-*` if another server has written it. That server may be unable to open the new file.
 //! - The server's append-only files are [marked](stale) whenever it takes writes.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -16,6 +15,7 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use anyhow::Context as _;
+use ringfort_cluster::sort;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::files::{self, PathContext as _};
 use ringfort_rdb::payload::Checksum;
@@ -197,12 +197,12 @@ impl Saver {
         let mut content = Checksum::default();
         needed.iter().for_each(|file| content.write(file.fingerprint.as_bytes()));
         let folder = self.files.dir.join(format!("{prefix}-{:016x}", u64::from_le_bytes(content.to_bytes())));
-        let mut names: BTreeSet<PathBuf> = needed.iter().map(|file| file.name.clone()).collect();
+        let mut names: Vec<PathBuf> = needed.iter().map(|file| file.name.clone()).collect();
         if last.name != self.files.dump_name {
             // Redis refuses a manifest that names a missing part, even if that was empty.
             names.extend(self.files.part_names());
         }
-        for name in names.iter().filter(|name| self.files.dir.join(name).is_file()) {
+        for name in sort::distinct(names).iter().filter(|name| self.files.dir.join(name).is_file()) {
             let path = folder.join(name);
             let parent = files::folder_of(&path);
             files::create_folder(parent).at("create", parent)?;

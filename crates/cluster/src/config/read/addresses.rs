@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use super::{Reader, Section};
 use crate::config::values::is_loopback;
 use crate::config::{Hosts, NO_ADDRESS};
+use crate::sort;
 
 /// A listen address and its purpose.
 pub(super) struct Address {
@@ -41,7 +42,7 @@ impl Reader {
                 value,
             });
         }
-        self.addresses.sort_by_key(|address| address.line);
+        sort::by_key(&mut self.addresses, |address| address.line);
     }
 
     /// Reports addresses that conflict, and the first non-loopback address if there is no peer secret.

@@ -5,6 +5,7 @@
 //! are least busy start first: every node receives one replica and sends one before any node does two of either. This
 //! is greedy edge colouring of the graph of senders and receivers, as in open-shop scheduling without lookahead.
 
+use crate::sort;
 use ringfort_ring::{NodeId, Seats};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
@@ -46,7 +47,7 @@ impl Exchange {
         let shares_zone = |a: &NodeId, b: &NodeId| zones.get(a) == zones.get(b);
         let has_successor = |node: &NodeId| come().any(|new| shares_zone(node, &new));
         if is_one_for_one {
-            go.sort_by_key(|node| !has_successor(node));
+            sort::by_key(&mut go, |node| !has_successor(node));
             go.truncate(1);
         }
         let exchange = |come| Self { come, go: go.clone(), from: group.wanted_leader().clone() };

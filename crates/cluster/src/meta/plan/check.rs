@@ -8,11 +8,11 @@ use crate::meta::leaders::Succession;
 use crate::meta::moves::aim_of;
 use crate::meta::partitions_named;
 use crate::meta::zones::ZoneLoss;
+use crate::sort;
 use ringfort_resp::counted;
 use ringfort_ring::{NodeId, Placement, Seats};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::MapGroup;
-use std::collections::BTreeMap;
 
 /// Refuses changes to the cluster's name and partition count. Also checks the ids of removed nodes.
 pub(super) fn identity(map: &ClusterMap, wanted: &Wanted) -> Vec<Refusal> {
@@ -57,16 +57,14 @@ pub(super) fn majorities(
     meta: &Seats,
 ) -> Vec<Refusal> {
     let nothing = ObservedGroup::default();
-    let mut by_reason: BTreeMap<Lack, Vec<u16>> = BTreeMap::new();
+    let mut lacks = Vec::new();
     for ((id, was), is) in (0..).zip(&map.groups).zip(&next.partitions) {
         let group = observed.partitions.get(usize::from(id)).unwrap_or(&nothing);
-        if let Some(reason) = lacks_majority(observed, group, was, is) {
-            by_reason.entry(reason).or_default().push(id);
-        }
+        lacks.extend(lacks_majority(observed, group, was, is).map(|lack| (lack, id)));
     }
     let of_meta = lacks_majority(observed, &observed.meta, &map.meta, meta)
         .map(|lack| (lack, "the meta group".to_owned()));
-    let of_partitions = by_reason.into_iter().map(|(lack, ids)| (lack, partitions_named(&ids)));
+    let of_partitions = sort::groups(lacks).into_iter().map(|(lack, ids)| (lack, partitions_named(&ids)));
     let refusal = |(Lack { why, may_pass }, who): (Lack, String)| Refusal {
         place: Place::File,
         text: format!("{who} {why}"),
@@ -228,12 +226,7 @@ fn memory(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster, nodes: 
         let peer = wanted.nodes.get(id).map(|n| &n.peer).or_else(|| map.node(id).map(|n| &n.peer))?;
         Some(peer.rsplit_once(':').map_or(peer.as_str(), |(host, _)| host).to_owned())
     };
-    let mut machines: BTreeMap<String, Vec<&NodePlan>> = BTreeMap::new();
-    for node in nodes {
-        if let Some(machine) = machine(&node.id) {
-            machines.entry(machine).or_default().push(node);
-        }
-    }
+    let machines = sort::groups(nodes.iter().filter_map(|node| Some((machine(&node.id)?, node))));
     let warning = |nodes: Vec<&NodePlan>| {
         let sum = |of: fn(&NodePlan) -> u64| nodes.iter().map(|node| of(node)).sum::<u64>();
         let most = sum(|node| node.before.bytes + node.peak_extra_bytes);
@@ -251,5 +244,5 @@ fn memory(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster, nodes: 
             mib(memory)
         ))
     };
-    machines.into_values().filter_map(warning).collect()
+    machines.into_iter().filter_map(|(_, nodes)| warning(nodes)).collect()
 }

@@ -4,6 +4,7 @@ use super::{Difference, ObservedCluster, ObservedGroup, Plan, Refusal, Wanted, p
 use crate::config::Place;
 use crate::meta::leaders::Succession;
 use crate::meta::{partitions_named, split};
+use crate::sort;
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::LeaderPreference;
@@ -106,7 +107,7 @@ impl Demand {
 }
 
 fn median(mut sizes: Vec<u64>) -> u64 {
-    sizes.sort_unstable();
+    sort::by(&mut sizes, Ord::cmp);
     sizes.get(sizes.len() / 2).copied().unwrap_or(0)
 }
 

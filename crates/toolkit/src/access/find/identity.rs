@@ -4,13 +4,13 @@
 //! cluster may keep the name of an old one, and an address may pass to another process at any time. So [`choose`]
 //! applies the rules once, and from then on only answers with the chosen cluster's id count.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use ringfort_client::terminal::escape;
 use ringfort_cluster::config::{Config, NodeConfig};
+use ringfort_cluster::sort;
 use ringfort_ring::NodeId;
 use serde::Deserialize;
 use serde_json::Value as Json;
@@ -109,10 +109,10 @@ pub(crate) fn choose(config: &Config, file: &str, answers: &[&Answer]) -> anyhow
 }
 
 fn refuse_several(file: &str, answers: &[&Answer]) -> Result<(), SeveralClusters> {
-    let mut addresses: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
-    for Answer { address, identity, .. } in answers.iter().filter(|answer| answer.origin != Origin::Proxy) {
-        addresses.entry((&identity.name, &identity.cluster_id)).or_default().push(address);
-    }
+    let of_nodes = answers.iter().filter(|answer| answer.origin != Origin::Proxy);
+    let addresses = sort::groups(
+        of_nodes.map(|Answer { address, identity, .. }| ((&identity.name, &identity.cluster_id), &**address)),
+    );
     if addresses.len() < 2 {
         return Ok(());
     }

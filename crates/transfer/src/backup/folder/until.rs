@@ -3,9 +3,10 @@
 //! If a logged flush carries exactly the given time, each partition that got it ends just before it, and no clock is
 //! compared with another. All other partitions end by their log time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use ringfort_cluster::meta::partitions_named;
+use ringfort_cluster::sort;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::log::Standing;
 use ringfort_engine::shard::backup::{LogPlace, LoggedFlush, ReplayError, StoredPartitions, StoredReplica};
@@ -110,7 +111,7 @@ pub(super) fn read<'a>(
 /// a text for the operator, and the nodes whose logs were used.
 fn rewind<'a>(search: &Search<'_, 'a>, main: &mut Reader<'a>) -> (StoredPartitions<'a>, String, Vec<String>) {
     let mut partitions = StoredPartitions::new(main.map.partitions, main.map.implied_tags().clone());
-    let mut by_loss: BTreeMap<String, Vec<u16>> = BTreeMap::new();
+    let mut lost = Vec::new();
     let (mut by_clock, mut too_new) = (Vec::new(), Vec::new());
     let (mut others, mut nodes) = (BTreeSet::new(), BTreeSet::<String>::new());
     let mut ended: Vec<&Source<'_, 'a>> = Vec::new();
@@ -137,7 +138,7 @@ fn rewind<'a>(search: &Search<'_, 'a>, main: &mut Reader<'a>) -> (StoredPartitio
             if ends_earlier && sources.iter().any(|other| source.is_behind(other)) {
                 let why =
                     "perhaps behind: one node's log ends before that time, and another's begins after it";
-                by_loss.entry(why.to_owned()).or_default().push(partition.0);
+                lost.push((why.to_owned(), partition.0));
             }
         }
         let added = match best {
@@ -150,12 +151,12 @@ fn rewind<'a>(search: &Search<'_, 'a>, main: &mut Reader<'a>) -> (StoredPartitio
         };
         by_clock.extend((added.is_ok() && sent_ms.is_none()).then_some(partition.0));
         if let Err(why) = added {
-            by_loss.entry(format!("missing: {why}")).or_default().push(partition.0);
+            lost.push((format!("missing: {why}"), partition.0));
         }
     }
     for source in ended {
         if let Some(why) = search.doubt_about(source, partitions.end_ms(), !others.is_empty()) {
-            by_loss.entry(format!("perhaps behind: {why}")).or_default().push(source.partition.0);
+            lost.push((format!("perhaps behind: {why}"), source.partition.0));
         }
     }
     if !by_clock.is_empty() {
@@ -167,7 +168,7 @@ fn rewind<'a>(search: &Search<'_, 'a>, main: &mut Reader<'a>) -> (StoredPartitio
             .warn(&format!("{named}: read from a snapshot alone, which may follow a flush of that time"));
     }
     let losses = &mut main.losses;
-    losses.extend(by_loss.iter().map(|(why, of)| format!("{} {why}", partitions_named(of))));
+    losses.extend(sort::groups(lost).iter().map(|(why, of)| format!("{} {why}", partitions_named(of))));
     if !too_new.is_empty() {
         losses.push(format!(
             "{} missing: {}",
@@ -257,7 +258,7 @@ impl<'r, 'a> Search<'r, 'a> {
                 && other.reader.has_all_until(self.log_time_ms())
                 && !source.lacks_writes_of(other)
         });
-        let nodes: BTreeSet<_> = voters.map(|voter| &voter.reader.folder.node).collect();
+        let nodes = sort::distinct(voters.map(|voter| &voter.reader.folder.node));
         map.group(group).is_some_and(|group| 2 * nodes.len() > group.nodes().len())
     }
 
@@ -369,7 +370,7 @@ impl<'r, 'a> Search<'r, 'a> {
     /// Lists the flushes that are nearest to the wanted time.
     fn describe_flushes(&self) -> String {
         let flushes = self.sources.iter().flat_map(|source| &source.flushes).map(|flush| flush.time.sent_ms);
-        let by_distance: BTreeSet<_> = flushes.map(|ms| (ms.abs_diff(self.until_ms), ms)).collect();
+        let by_distance = sort::distinct(flushes.map(|ms| (ms.abs_diff(self.until_ms), ms)));
         let nearest: BTreeSet<_> = by_distance.iter().take(LISTED_MAX).map(|(_, ms)| *ms).collect();
         if nearest.is_empty() {
             String::new()
@@ -449,7 +450,8 @@ fn map_at(reader: &Reader<'_>, time_ms: u64) -> Option<ClusterMap> {
 fn port_flushes(sources: &[&Source<'_, '_>]) -> Vec<u64> {
     let flushes =
         sources.iter().flat_map(|source| &source.flushes).filter(|it| it.time.reach == FlushReach::Port);
-    flushes.map(|flush| (flush.place, flush.time.sent_ms)).collect::<BTreeMap<_, _>>().into_values().collect()
+    let by_place = sort::groups(flushes.map(|flush| (flush.place, flush.time.sent_ms)));
+    by_place.into_iter().filter_map(|(_, mut times)| times.pop()).collect()
 }
 
 /// Finds the flush among `others` that a client has sent together with the one at `sent_ms`, which is among `own`.

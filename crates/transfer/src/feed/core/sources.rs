@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use ringfort_cluster::sort;
 use ringfort_engine::clock::Now;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::ClusterMap;
@@ -229,7 +230,7 @@ fn replicas(map: &ClusterMap, position: Position) -> Vec<&NodeId> {
         return Vec::new();
     };
     let mut nodes: Vec<_> = group.seats.iter().chain(&group.leaving).map(|seat| &seat.node).collect();
-    nodes.sort_by_key(|node| (**node != group.leader, *node));
+    sort::by_key(&mut nodes, |node| (**node != group.leader, *node));
     nodes.dedup();
     nodes
 }

@@ -41,7 +41,8 @@ impl<'a> ListEnds<'a> {
         if moves.len() < MOVES_MIN {
             return BTreeMap::new();
         }
-        let mut wanted: BTreeMap<_, _> = moves.into_iter().map(|write| (name(write, 1), 0)).collect();
+        let mut wanted = BTreeMap::new();
+        wanted.extend(moves.into_iter().map(|write| (name(write, 1), 0)));
         for write in pops {
             wanted.entry(name(write, 1)).and_modify(|count| *count += 1);
         }

@@ -3,8 +3,7 @@
 //! Each path is marked with the source's [`Meaning`], by which the store follows or refuses all that depends on the document.
 //! What depends only on the command's words is decided here.
 
-use std::collections::BTreeSet;
-
+use ringfort_cluster::sort;
 use ringfort_json::{Error, Meaning, Path, PathOptions, Syntax, at_once, for_long_numbers};
 use ringfort_resp::commands::is_option;
 use ringfort_resp::{Command, level, parse_i64};
@@ -65,7 +64,7 @@ impl<'a> Translator<'a> {
         let is_known = match self.options.meaning {
             _ if paths.len() == 1 => true,
             // The first of two values for a new member wins there.
-            Meaning::OlderRedis => BTreeSet::from_iter(&paths).len() == paths.len(),
+            Meaning::OlderRedis => sort::distinct(&paths).len() == paths.len(),
             // Some versions lose the parts that follow a new root.
             Meaning::Valkey => !paths.iter().any(|path| is_root(path)),
             meaning => meaning == Meaning::Redis,
