@@ -16,6 +16,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 use tokio::sync::oneshot;
@@ -158,21 +159,21 @@ impl Nemesis {
         seed: u64,
         start: Instant,
         is_verbose: bool,
-    ) -> Result<Self, String> {
+    ) -> anyhow::Result<Self> {
         let cluster = Cluster::find(target)
             .await
-            .map_err(|error| format!("cannot inject faults into the cluster at {target}: {error}"))?;
+            .with_context(|| format!("cannot inject faults into the cluster at {target}"))?;
         if cluster.proxy.is_none() && options.kinds.iter().any(|kind| kind.is_of_proxy()) {
-            return Err(format!(
-                "{target} is a node: kill-proxy and pause-proxy need a proxy as the first target"
-            ));
+            anyhow::bail!("{target} is a node: kill-proxy and pause-proxy need a proxy as the first target");
         }
         // Fail now, rather than at the first fault, if a process was started without `--faults`.
         if options.kinds.iter().any(|kind| kind.needs_faults()) {
             for (_, address) in cluster.endpoints() {
                 let result = call(address, &["RINGFORT", "FAULT"]).await;
                 result.map_err(|error| {
-                    format!("{address}: {error} (faults of links and disks need 'ringfort up --faults')")
+                    anyhow::anyhow!(
+                        "{address}: {error} (faults of links and disks need 'ringfort up --faults')"
+                    )
                 })?;
             }
         }
@@ -189,13 +190,12 @@ impl Nemesis {
             is_verbose,
             report: Report::default(),
         };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| error.to_string())?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let thread = std::thread::Builder::new().name("nemesis".to_owned()).spawn(move || {
             // Sending fails only if the check has already ended.
             let _ = report_out.send(runtime.block_on(run.run(stopped)));
         });
-        thread.map_err(|error| error.to_string())?;
+        thread?;
         Ok(Self { stop, report })
     }
 
@@ -232,7 +232,7 @@ impl Run {
             let healthy = self.wait_until_healthy();
             tokio::select! {
                 result = healthy => if let Err(why) = result {
-                    self.report_problem(format!("the cluster is not healthy after {} s: {why}", RECOVERY_MAX.as_secs()));
+                    self.report_problem(format!("the cluster is not healthy after {} s: {why:#}", RECOVERY_MAX.as_secs()));
                     continue;
                 },
                 _ = &mut stopped => break,
@@ -341,7 +341,7 @@ impl Run {
     }
 
     /// Waits until the cluster is healthy. On timeout, returns the reason that the last health check gave.
-    async fn wait_until_healthy(&self) -> Result<(), String> {
+    async fn wait_until_healthy(&self) -> anyhow::Result<()> {
         let deadline = Instant::now() + RECOVERY_MAX;
         let mut seen = BTreeSet::new();
         loop {
@@ -354,7 +354,7 @@ impl Run {
     }
 
     /// Waits until no transaction has anything left on a node. On timeout, returns what the last check found.
-    async fn wait_until_nothing_held(&self) -> Result<(), String> {
+    async fn wait_until_nothing_held(&self) -> anyhow::Result<()> {
         let deadline = Instant::now() + LEFTOVERS_MAX;
         loop {
             match self.cluster.check_nothing_held().await {
@@ -367,7 +367,7 @@ impl Run {
     async fn conclude(&mut self) {
         if let Err(why) = self.wait_until_healthy().await {
             self.report_problem(format!(
-                "the cluster is not healthy {} s after the last fault: {why}",
+                "the cluster is not healthy {} s after the last fault: {why:#}",
                 RECOVERY_MAX.as_secs()
             ));
         }
@@ -375,7 +375,7 @@ impl Run {
             && let Err(why) = self.wait_until_nothing_held().await
         {
             self.report_problem(format!(
-                "transactions are not finished {} s after the cluster healed: {why}",
+                "transactions are not finished {} s after the cluster healed: {why:#}",
                 LEFTOVERS_MAX.as_secs()
             ));
         }
@@ -392,7 +392,7 @@ impl Run {
                     return;
                 }
                 Err(why) if deadline <= Instant::now() => {
-                    self.report_problem(format!("replicas cannot be compared: {why}"));
+                    self.report_problem(format!("replicas cannot be compared: {why:#}"));
                     return;
                 }
                 Err(_) => {}

@@ -16,7 +16,7 @@ use ringfort_ring::NodeId;
 use ringfort_toolkit::access::find::{
     Proposal, Target, address_of, connect, description, map_from, query_json,
 };
-use ringfort_toolkit::access::meta_group::MetaGroup;
+use ringfort_toolkit::access::meta_group::{MetaGroup, ProposalError};
 use ringfort_toolkit::access::poller::Poller;
 use ringfort_toolkit::settings;
 use ringfort_toolkit::status::{Moves, NodeState, Status, durability_sentence, split_progress};
@@ -31,7 +31,6 @@ use ringfort_wire::{ClusterMap, MetaChange};
 use super::plan::{Planned, fetch_cluster, with_status};
 pub(super) use pace::Pace;
 use steps::PlanSteps;
-pub(super) use steps::ProposalError;
 
 /// Maximum number of attempts if the membership changes concurrently. Each attempt makes a new plan.
 const ATTEMPTS: usize = 3;
@@ -159,8 +158,7 @@ pub(super) fn abort(args: AbortArgs) -> anyhow::Result<()> {
             "another change has replaced this one, so nothing was aborted: see `ringfort status`"
         );
     }
-    let map = MetaGroup::of(&config, "abort")?.write(&map, &MetaChange::Abort);
-    let map = map.map_err(anyhow::Error::msg)?;
+    let map = MetaGroup::of(&config, "abort")?.write(&map, &MetaChange::Abort)?;
     out("the change is aborted: the cluster returns to its previous state");
     if args.no_wait {
         return Ok(());
@@ -221,7 +219,9 @@ pub(super) fn propose(planned: &Planned, report: fn(&str)) -> Result<u64, Propos
     let mut request = planned.plan.request(&planned.map, &planned.wanted);
     // An open cluster must not wait for a split, which may be cancelled.
     if let Some(password) = &planned.settings.password {
-        let map = meta_group.current_map(&planned.map).map_err(ProposalError::Unconfirmed)?;
+        let map = meta_group
+            .current_map(&planned.map)
+            .map_err(|error| ProposalError::Unconfirmed(error.to_string()))?;
         if let Some(change) = closing_change(&map, password).map_err(ProposalError::Refused)? {
             steps.write(&map, &change)?;
         }

@@ -400,7 +400,7 @@ pub(super) fn fetch_from_all(config: &Config, file: &str) -> anyhow::Result<(Clu
 
 /// Fetches the map with its settings and users, through the peer ports.
 fn whole_map(config: &Config, map: &ClusterMap) -> anyhow::Result<ClusterMap> {
-    MetaGroup::of(config, "plan")?.current_map(map).map_err(anyhow::Error::msg)
+    Ok(MetaGroup::of(config, "plan")?.current_map(map)?)
 }
 
 /// If `error` says that the cluster has another name than `config`, points at the lines of `file` that cannot change.

@@ -77,8 +77,8 @@ impl Users {
         let (mut users, mut problems) = (Self::default(), Vec::new());
         for (number, line) in (1..).zip(text.lines()) {
             if let Err(why) = users.add(line) {
-                let why =
-                    invisible::describe(line).map_or(why, |found| format!("the line is not valid; {found}"));
+                let why = invisible::describe(line)
+                    .map_or(why.to_string(), |found| format!("the line is not valid; {found}"));
                 problems.push(format!("{file}:{number}: {}", escape(&why)));
             }
         }
@@ -120,20 +120,18 @@ impl Users {
         self.0.get(DEFAULT_USER).is_some_and(|user| user.accepts(None))
     }
 
-    fn add(&mut self, line: &str) -> Result<(), String> {
-        let without_code = |error: &str| error.trim_start_matches("ERR ").to_owned();
+    fn add(&mut self, line: &str) -> anyhow::Result<()> {
+        let without_code = |error: &str| anyhow::anyhow!("{}", error.trim_start_matches("ERR "));
         let mut words = line.split_ascii_whitespace();
         let name = match (words.next(), words.next()) {
             (None, _) => return Ok(()),
             (Some(first), _) if first.starts_with('#') => return Ok(()),
             (Some("user"), Some(name)) => check_name(name.as_bytes()).map_err(without_code)?,
-            _ => return Err("write `user NAME RULES...`".to_owned()),
+            _ => anyhow::bail!("write `user NAME RULES...`"),
         };
         let user = User::default().with_rules(words).map_err(|error| without_code(&error.to_string()))?;
-        match self.0.insert(name.to_owned(), user) {
-            Some(_) => Err(format!("the user '{name}' is there twice")),
-            None => Ok(()),
-        }
+        anyhow::ensure!(self.0.insert(name.to_owned(), user).is_none(), "the user '{name}' is there twice");
+        Ok(())
     }
 }
 

@@ -10,6 +10,7 @@ use super::list::{self, List};
 use super::mixed::Mixed;
 use super::queue::{Call, Queue};
 use super::register::Register;
+use crate::linear::Fault;
 use crate::reply::Reply;
 
 /// Nanoseconds since the run began.
@@ -394,9 +395,9 @@ impl History {
                 Checker::Register(register) => register.finish(),
                 Checker::Counter(counter) => counter.finish(),
                 Checker::List(_) | Checker::Elements(_) | Checker::Queue(_) => None,
-                Checker::Mixed(mixed) => mixed.finish().unwrap_or_else(|undecided| {
-                    *is_unread = true;
-                    Some(undecided)
+                Checker::Mixed(mixed) => mixed.finish().err().map(|fault| {
+                    *is_unread |= matches!(fault, Fault::TooHard { .. });
+                    fault.to_string()
                 }),
             };
             complaints.extend(complaint.map(|text| format!("at the end: {key}: {text}")));

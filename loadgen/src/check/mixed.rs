@@ -87,18 +87,12 @@ impl Mixed {
         self.reads.push(Call { op: Op::Get, begin: invoked, end: Some((now, answer)) });
     }
 
-    /// Checks the history, and returns a description of the violation if there is one. `Err` means that the search gave
-    /// up.
-    pub(super) fn finish(&mut self) -> Result<Option<String>, String> {
+    /// Checks the history.
+    pub(super) fn finish(&mut self) -> Result<(), Fault> {
         let calls: Vec<Call> = self.writes.iter().flatten().chain(&self.reads).cloned().collect();
-        match linear::check(&calls) {
-            Ok(()) => Ok(None),
-            Err(fault @ Fault::TooHard { .. }) => Err(fault.to_string()),
-            Err(fault @ Fault::NotLinearizable { .. }) => {
-                self.violations.stale += 1;
-                Ok(Some(fault.to_string()))
-            }
-        }
+        let outcome = linear::check(&calls);
+        self.violations.stale += u64::from(matches!(outcome, Err(Fault::NotLinearizable { .. })));
+        outcome
     }
 
     pub(super) fn violations(&self) -> Violations {

@@ -196,8 +196,8 @@ pub enum CheckError {
         source: std::io::Error,
     },
     /// The nemesis cannot inject faults into this cluster. The text says what to do.
-    #[error("{0}")]
-    Nemesis(String),
+    #[error("{0:#}")]
+    Nemesis(anyhow::Error),
     /// The operating system could not create a thread or a runtime.
     #[error("cannot start: {0}")]
     Start(#[source] std::io::Error),

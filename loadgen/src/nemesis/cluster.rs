@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use ringfort_resp::reply::Value;
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -86,11 +87,11 @@ struct Digest {
 impl DigestReply {
     /// Checks that there is a digest for every replica in the node's `status`. A node leaves out a replica whose digest
     /// is unfinished or was interrupted by a write, and a missing digest must not pass for an equal one.
-    fn check_complete(&self, status: &NodeReply) -> Result<(), String> {
+    fn check_complete(&self, status: &NodeReply) -> anyhow::Result<()> {
         let reported: BTreeSet<_> = self.groups.iter().map(|digest| digest.partition).collect();
         match status.groups.iter().find(|group| !reported.contains(&group.partition)) {
-            Some(group) => Err(format!("has no digest of {} yet", group_name(group.partition))),
-            None if reported.is_empty() => Err("has no digests yet".to_owned()),
+            Some(group) => anyhow::bail!("has no digest of {} yet", group_name(group.partition)),
+            None if reported.is_empty() => anyhow::bail!("has no digests yet"),
             None => Ok(()),
         }
     }
@@ -184,24 +185,25 @@ impl Cluster {
     pub(super) async fn check_health(
         &self,
         seen: &mut BTreeSet<(Option<u16>, String)>,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         if let Some(proxy) = &self.proxy {
-            call(proxy, &["PING"]).await.map_err(|error| format!("the proxy: {error}"))?;
+            call(proxy, &["PING"]).await.context("the proxy")?;
         }
         let missing = self.poll(seen).await.inspect_err(|_| seen.clear())?;
-        missing.map_or(Ok(()), Err)
+        missing.map_or(Ok(()), |replica| Err(anyhow::Error::msg(replica)))
     }
 
     /// Polls every node once. Returns a description of a replica that has not been seen in sync yet, if there is one.
     /// `Err` means that a node is down or the number of leaders is wrong.
-    async fn poll(&self, seen: &mut BTreeSet<(Option<u16>, String)>) -> Result<Option<String>, String> {
+    async fn poll(&self, seen: &mut BTreeSet<(Option<u16>, String)>) -> anyhow::Result<Option<String>> {
         let mut leaders = 0;
         let mut missing = None;
         for node in &self.nodes {
-            let result = json::<NodeReply>(&node.client, &["RINGFORT", "NODE"]).await;
-            let reply = result.map_err(|error| format!("{}: {error}", node.id))?;
+            let reply = json::<NodeReply>(&node.client, &["RINGFORT", "NODE"])
+                .await
+                .with_context(|| node.id.clone())?;
             if reply.state != "up" {
-                return Err(format!("{} is {}", node.id, reply.state));
+                anyhow::bail!("{} is {}", node.id, reply.state);
             }
             for group in reply.groups.into_iter().filter(|group| group.role == "leader") {
                 leaders += 1;
@@ -222,23 +224,20 @@ impl Cluster {
             }
         }
         // The partitions may have split since the start. The meta group has a leader too.
-        let node = self.nodes.first().ok_or("the cluster has no nodes")?;
+        let node = self.nodes.first().context("the cluster has no nodes")?;
         let map = json::<MapReply>(&node.client, &["RINGFORT", "MAP"]).await;
-        let wanted = usize::from(map.map_err(|error| format!("{}: {error}", node.id))?.partitions) + 1;
-        if leaders == wanted {
-            Ok(missing)
-        } else {
-            Err(format!("{leaders} of {wanted} groups have a leader"))
-        }
+        let wanted = usize::from(map.with_context(|| node.id.clone())?.partitions) + 1;
+        anyhow::ensure!(leaders == wanted, "{leaders} of {wanted} groups have a leader");
+        Ok(missing)
     }
 
     /// Checks that no node has a held slot, a waiting write or a decision of a transaction. The error names the first.
-    pub(super) async fn check_nothing_held(&self) -> Result<(), String> {
+    pub(super) async fn check_nothing_held(&self) -> anyhow::Result<()> {
         for node in &self.nodes {
-            let text = info(&node.client, "all").await.map_err(|error| format!("{}: {error}", node.id))?;
+            let text = info(&node.client, "all").await.with_context(|| node.id.clone())?;
             let leftovers = leftovers(&text);
             if !leftovers.is_empty() {
-                return Err(format!("{} has {}", node.id, leftovers.join(", ")));
+                anyhow::bail!("{} has {}", node.id, leftovers.join(", "));
             }
         }
         Ok(())
@@ -246,23 +245,25 @@ impl Cluster {
 
     /// Compares the digests of all replicas, and describes the partitions whose digests differ at the same log index.
     /// `Err` says why they cannot be compared yet, for example because a replica is behind or has not reported.
-    pub(super) async fn compare_digests(&self) -> Result<Vec<String>, String> {
+    pub(super) async fn compare_digests(&self) -> anyhow::Result<Vec<String>> {
         let mut seen: BTreeMap<Option<u16>, (u64, String, String)> = BTreeMap::new();
         let mut differ = Vec::new();
         for node in &self.nodes {
-            let result = json::<DigestReply>(&node.client, &["RINGFORT", "DIGEST"]).await;
-            let reply = result.map_err(|error| format!("{}: {error}", node.id))?;
-            let result = json::<NodeReply>(&node.client, &["RINGFORT", "NODE"]).await;
-            let status = result.map_err(|error| format!("{}: {error}", node.id))?;
-            reply.check_complete(&status).map_err(|why| format!("{} {why}", node.id))?;
+            let reply = json::<DigestReply>(&node.client, &["RINGFORT", "DIGEST"])
+                .await
+                .with_context(|| node.id.clone())?;
+            let status = json::<NodeReply>(&node.client, &["RINGFORT", "NODE"])
+                .await
+                .with_context(|| node.id.clone())?;
+            reply.check_complete(&status).map_err(|why| anyhow::anyhow!("{} {why}", node.id))?;
             for Digest { partition, applied, digest } in reply.groups {
                 match seen.get(&partition) {
                     None => drop(seen.insert(partition, (applied, digest, node.id.clone()))),
                     Some((index, _, _)) if *index != applied => {
-                        return Err(format!(
+                        anyhow::bail!(
                             "partition {partition:?}: {} is at {applied}, others at {index}",
                             node.id
-                        ));
+                        );
                     }
                     Some((_, known, _)) if *known == digest => {}
                     Some((index, known, by)) => {
@@ -337,7 +338,9 @@ mod tests {
         let status = NodeReply { state: "up".to_owned(), groups: [None, Some(0), Some(1)].map(group).into() };
         let check = |partitions: &[Option<u16>]| {
             let digest = |&partition| Digest { partition, applied: 1, digest: String::new() };
-            DigestReply { groups: partitions.iter().map(digest).collect() }.check_complete(&status)
+            DigestReply { groups: partitions.iter().map(digest).collect() }
+                .check_complete(&status)
+                .map_err(|why| why.to_string())
         };
         assert_eq!(check(&[None, Some(0)]), Err("has no digest of partition 1 yet".to_owned()));
         assert_eq!(check(&[Some(0), Some(1)]), Err("has no digest of the meta group yet".to_owned()));

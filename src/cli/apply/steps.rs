@@ -3,30 +3,14 @@
 //! An error reply speaks only of its own request. Its "nothing was changed" is wrong for the plan once an earlier request
 //! has been accepted: by then the partitions may have split, or keys been evicted.
 
-use ringfort_resp::ErrorClass;
+use ringfort_toolkit::access::meta_group::ProposalError;
 use ringfort_wire::{ClusterMap, MetaChange};
 
-/// Sends one request. Returns a map that includes it, or the text of the error reply.
-type Write<'a> = &'a dyn Fn(&ClusterMap, &MetaChange) -> Result<ClusterMap, String>;
-
-/// Part of the meta group's error reply to a plan that was made from an outdated map.
-const PLAN_AGAIN: &str = "plan again";
+/// Sends one request. Returns a map that includes it.
+type Write<'a> = &'a dyn Fn(&ClusterMap, &MetaChange) -> Result<ClusterMap, ProposalError>;
 
 const INTERRUPTED: &str = "ERR outcome unknown: the meta group has accepted a part of the change, and no longer answers; \
                            apply the file again once it does";
-
-/// Why the meta group has not accepted a plan. Each variant has the text for the operator.
-#[derive(Debug, thiserror::Error)]
-pub(in crate::cli) enum ProposalError {
-    /// The plan was made from an outdated map, so a new one may succeed.
-    #[error("{0}")]
-    Outdated(String),
-    /// The meta group has not answered, so the plan may be sent again.
-    #[error("{0}")]
-    Unconfirmed(String),
-    #[error("{0}")]
-    Refused(String),
-}
 
 /// The requests that carry out one plan.
 pub(super) struct PlanSteps<'a> {
@@ -42,26 +26,27 @@ impl<'a> PlanSteps<'a> {
     /// Submits the next request, and returns a map that includes it.
     ///
     /// # Errors
-    /// The text of an error reply that holds for the whole plan.
+    /// An error that holds for the whole plan.
     pub(super) fn write(
         &mut self,
         map: &ClusterMap,
         change: &MetaChange,
     ) -> Result<ClusterMap, ProposalError> {
-        let map = (self.write)(map, change).map_err(|reply| self.classify(reply))?;
+        let map = (self.write)(map, change)
+            .map_err(|error| if self.has_begun { after_first(error) } else { error })?;
         self.has_begun = true;
         Ok(map)
     }
+}
 
-    fn classify(&self, reply: String) -> ProposalError {
-        if matches!(ErrorClass::of_text(&reply), ErrorClass::ClusterDown | ErrorClass::OutcomeUnknown) {
-            return ProposalError::Unconfirmed(if self.has_begun { INTERRUPTED.to_owned() } else { reply });
-        }
-        let text = match self.has_begun {
-            true => format!("{reply}; a part of the change may be made: `ringfort plan` shows what is left"),
-            false => reply,
-        };
-        if text.contains(PLAN_AGAIN) { ProposalError::Outdated(text) } else { ProposalError::Refused(text) }
+/// Rewords the error of a request that has followed an accepted one.
+fn after_first(error: ProposalError) -> ProposalError {
+    let partly =
+        |reply| format!("{reply}; a part of the change may be made: `ringfort plan` shows what is left");
+    match error {
+        ProposalError::Unconfirmed(_) => ProposalError::Unconfirmed(INTERRUPTED.to_owned()),
+        ProposalError::Outdated(reply) => ProposalError::Outdated(partly(reply)),
+        ProposalError::Refused(reply) => ProposalError::Refused(partly(reply)),
     }
 }
 
@@ -78,7 +63,7 @@ mod tests {
         ] {
             let write = |map: &ClusterMap, change: &MetaChange| match change {
                 MetaChange::Abort => Ok(map.clone()),
-                _ => Err(error.to_owned()),
+                _ => Err(error.to_owned().into()),
             };
             let mut steps = PlanSteps::new(&write);
             let map = sample_map();

@@ -20,6 +20,7 @@ use ringfort_resp::level;
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_toolkit::access::client::AccessDenied;
 use ringfort_toolkit::access::find;
+use ringfort_toolkit::access::meta_group::ProposalError;
 use ringfort_toolkit::access::port_offset::PortOffset;
 use ringfort_toolkit::status::upgrade::Upgrade;
 use ringfort_toolkit::status::{NodeState, Status};
@@ -35,7 +36,7 @@ use super::child::{Child, Phase};
 use super::decide::{self, Ignored, Todo};
 use super::{LABEL, Plan, node_spec, ports, prepare, report, show};
 use crate::cli::admin::upgrade;
-use crate::cli::apply::{self, ProposalError};
+use crate::cli::apply;
 use crate::cli::plan::{Planned, Scope, SettingsPlan, fetch_from_all};
 use crate::node::delete_data;
 

@@ -10,7 +10,7 @@ use ringfort_net::directory::Directory;
 use ringfort_net::meta_request::wait_until_everywhere;
 use ringfort_net::presence::{PeerAddress, Presence, Prober};
 use ringfort_net::{meta, peer};
-use ringfort_resp::level;
+use ringfort_resp::{ErrorClass, level};
 use ringfort_wire::hello::{Channel, Hello};
 use ringfort_wire::map::ACCESS_SETTINGS;
 use ringfort_wire::{ClusterMap, FrameKind, MetaAnswer, MetaChange, PeerSecret};
@@ -21,11 +21,38 @@ use super::find::{Answer, choose, in_parallel};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for the start of a recovery, in which the node looks for the lost ones and stores a map.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(30);
+/// Part of the meta group's error reply to a plan that was made from an outdated map.
+const PLAN_AGAIN: &str = "plan again";
 
 /// No peer port has answered with a map, and none has refused the peer secret.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct PeerPortsUnreachable(String);
+
+/// Why the meta group has not accepted a change or a plan. Each variant has the text for the operator.
+#[derive(Debug, thiserror::Error)]
+pub enum ProposalError {
+    /// The plan was made from an outdated map, so a new one may succeed.
+    #[error("{0}")]
+    Outdated(String),
+    /// The meta group has not answered, so the plan may be sent again.
+    #[error("{0}")]
+    Unconfirmed(String),
+    /// Sending it again would not help.
+    #[error("{0}")]
+    Refused(String),
+}
+
+/// Classifies an error reply of the meta group.
+impl From<String> for ProposalError {
+    fn from(reply: String) -> Self {
+        match ErrorClass::of_text(&reply) {
+            ErrorClass::ClusterDown | ErrorClass::OutcomeUnknown => Self::Unconfirmed(reply),
+            _ if reply.contains(PLAN_AGAIN) => Self::Outdated(reply),
+            _ => Self::Refused(reply),
+        }
+    }
+}
 
 /// A blocking client of the meta group.
 pub struct MetaGroup {
@@ -122,16 +149,16 @@ impl MetaGroup {
     /// Returns the committed map of the cluster of `map`, with the users and settings that RINGFORT MAP leaves out.
     ///
     /// # Errors
-    /// The text of the error reply: the meta group has not answered.
-    pub fn current_map(&self, map: &ClusterMap) -> Result<ClusterMap, String> {
+    /// The meta group has not answered.
+    pub fn current_map(&self, map: &ClusterMap) -> Result<ClusterMap, ProposalError> {
         self.write(map, &MetaChange::Users(ringfort_wire::acl::Change::default()))
     }
 
     /// Submits a change, and returns a map that includes it. A change of who is admitted then holds everywhere.
     ///
     /// # Errors
-    /// The text of the error reply: the change was refused, or was not confirmed in time.
-    pub fn write(&self, map: &ClusterMap, change: &MetaChange) -> Result<ClusterMap, String> {
+    /// The change was refused, or was not confirmed in time.
+    pub fn write(&self, map: &ClusterMap, change: &MetaChange) -> Result<ClusterMap, ProposalError> {
         self.secret.iter().for_each(|secret| secret.note_level(map.feature_level));
         let directory = Directory::default();
         let answer =

@@ -110,7 +110,7 @@ impl<'a> Sample<'a> {
     ///
     /// # Errors
     /// Describes a key that differs.
-    pub(crate) fn confirm(&mut self, time: Duration) -> Result<Omissions, String> {
+    pub(crate) fn confirm(&mut self, time: Duration) -> anyhow::Result<Omissions> {
         let deadline = uptime() + time;
         // Clients may write again before another attempt, so each starts with all suspects.
         let mut open = self.suspects.clone();
@@ -128,7 +128,7 @@ impl<'a> Sample<'a> {
         if different.len() as u64 + self.comparison.skipped > self.tolerance.missing
             && let Some(Suspect { key, finding: Some(finding), .. }) = different.first()
         {
-            return Err(key.describe(&finding.verdict, &self.comparison.sides[0].name));
+            anyhow::bail!(key.describe(&finding.verdict, &self.comparison.sides[0].name));
         }
         let mut omissions = self.omissions;
         if !different.is_empty() {

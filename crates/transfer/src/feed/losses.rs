@@ -191,7 +191,7 @@ impl Replica {
             None => self.omissions.add(Omission::Counts),
         }
         if let Some(sample) = &mut self.sample {
-            self.omissions.add(sample.confirm(time).map_err(differs)?);
+            self.omissions.add(sample.confirm(time).map_err(|how| differs(how.to_string()))?);
         }
         Ok(())
     }

@@ -110,7 +110,10 @@ impl Survey {
                 Item::Library(code) => {
                     if let Err(error) = self.add_library(code) {
                         let line = quoted(code.split(|byte| *byte == b'\n').next().unwrap_or_default());
-                        self.list(&format!("the library {line} is refused: {}", escape(&error)), progress);
+                        self.list(
+                            &format!("the library {line} is refused: {}", escape(&error.to_string())),
+                            progress,
+                        );
                     }
                 }
                 Item::Aux(name, value) => self.add_aux(name, value, progress),
@@ -154,15 +157,15 @@ impl Survey {
 
     /// Keeps a library if the cluster would accept it. The servers of a Redis Cluster each have a copy, so a later one
     /// replaces an earlier one of its name.
-    fn add_library(&mut self, code: &[u8]) -> Result<(), String> {
-        let mut library = [named(code)?];
-        examine(&mut library)?;
+    fn add_library(&mut self, code: &[u8]) -> anyhow::Result<()> {
+        let mut library = [named(code).map_err(anyhow::Error::msg)?];
+        examine(&mut library).map_err(anyhow::Error::msg)?;
         let [library] = library;
         self.libraries.retain(|other| other.name != library.name);
         let all = || self.libraries.iter().chain([&library]);
         let functions: usize = all().map(|library| library.functions.len()).sum();
         if all().map(Library::bytes).sum::<usize>() > LIBRARIES_BYTES_MAX || functions > FUNCTIONS_MAX {
-            return Err(format!("all libraries together may have 4 MiB and {FUNCTIONS_MAX} functions"));
+            anyhow::bail!("all libraries together may have 4 MiB and {FUNCTIONS_MAX} functions");
         }
         self.libraries.push(library);
         Ok(())

@@ -91,7 +91,7 @@ pub(super) fn run(
                     incarnation: group.incarnation,
                     running: running.clone(),
                 };
-                meta_group.write(&map, &write).map_err(anyhow::Error::msg).context("the meta group")?;
+                meta_group.write(&map, &write).context("the meta group")?;
             }
             awaited.extend(slow);
         }

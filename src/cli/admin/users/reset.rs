@@ -8,7 +8,7 @@ use ringfort_toolkit::access::find::Target;
 use ringfort_toolkit::access::meta_group::MetaGroup;
 use ringfort_toolkit::terminal::output::out;
 use ringfort_wire::MetaChange;
-use ringfort_wire::acl::{Change, DEFAULT_USER, Request};
+use ringfort_wire::acl::{DEFAULT_USER, Request};
 
 pub(super) fn run(target: &Target) -> anyhow::Result<()> {
     let (config, _) = target.file()?;
@@ -18,13 +18,10 @@ pub(super) fn run(target: &Target) -> anyhow::Result<()> {
     gate::check_level(map.feature_level)?;
     let password = format!(">{password}");
     let rules = ["reset", "on", password.as_str(), "~*", "&*", "+@all"].map(str::as_bytes);
-    let reset = || {
-        let request = Request::set(DEFAULT_USER.as_bytes(), rules.into_iter())?;
-        // The change is a compare-and-set, and the node that has answered may be behind.
-        let map = meta_group.write(&map, &MetaChange::Users(Change::default()))?;
-        meta_group.write(&map, &MetaChange::Users(request.to_change(&map)?))
-    };
-    reset().map_err(anyhow::Error::msg)?;
+    let request = Request::set(DEFAULT_USER.as_bytes(), rules.into_iter()).map_err(anyhow::Error::msg)?;
+    // The change is a compare-and-set, and the node that has answered may be behind.
+    let map = meta_group.current_map(&map)?;
+    meta_group.write(&map, &MetaChange::Users(request.to_change(&map).map_err(anyhow::Error::msg)?))?;
     out(&format!("the user default is on and may do everything; its only password is that of {source}"));
     Ok(())
 }
