@@ -84,6 +84,13 @@ struct Digest {
     digest: String,
 }
 
+impl Node {
+    /// Sends `RINGFORT <what>`. An error names the node.
+    async fn ask<T: for<'a> Deserialize<'a>>(&self, what: &str) -> anyhow::Result<T> {
+        json(&self.client, &["RINGFORT", what]).await.with_context(|| self.id.clone())
+    }
+}
+
 impl DigestReply {
     /// Checks that there is a digest for every replica in the node's `status`. A node leaves out a replica whose digest
     /// is unfinished or was interrupted by a write, and a missing digest must not pass for an equal one.
@@ -199,9 +206,7 @@ impl Cluster {
         let mut leaders = 0;
         let mut missing = None;
         for node in &self.nodes {
-            let reply = json::<NodeReply>(&node.client, &["RINGFORT", "NODE"])
-                .await
-                .with_context(|| node.id.clone())?;
+            let reply: NodeReply = node.ask("NODE").await?;
             if reply.state != "up" {
                 anyhow::bail!("{} is {}", node.id, reply.state);
             }
@@ -225,8 +230,7 @@ impl Cluster {
         }
         // The partitions may have split since the start. The meta group has a leader too.
         let node = self.nodes.first().context("the cluster has no nodes")?;
-        let map = json::<MapReply>(&node.client, &["RINGFORT", "MAP"]).await;
-        let wanted = usize::from(map.with_context(|| node.id.clone())?.partitions) + 1;
+        let wanted = usize::from(node.ask::<MapReply>("MAP").await?.partitions) + 1;
         anyhow::ensure!(leaders == wanted, "{leaders} of {wanted} groups have a leader");
         Ok(missing)
     }
@@ -249,12 +253,8 @@ impl Cluster {
         let mut seen: BTreeMap<Option<u16>, (u64, String, String)> = BTreeMap::new();
         let mut differ = Vec::new();
         for node in &self.nodes {
-            let reply = json::<DigestReply>(&node.client, &["RINGFORT", "DIGEST"])
-                .await
-                .with_context(|| node.id.clone())?;
-            let status = json::<NodeReply>(&node.client, &["RINGFORT", "NODE"])
-                .await
-                .with_context(|| node.id.clone())?;
+            let reply: DigestReply = node.ask("DIGEST").await?;
+            let status: NodeReply = node.ask("NODE").await?;
             reply.check_complete(&status).map_err(|why| anyhow::anyhow!("{} {why}", node.id))?;
             for Digest { partition, applied, digest } in reply.groups {
                 match seen.get(&partition) {

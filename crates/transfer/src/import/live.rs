@@ -164,12 +164,12 @@ pub(super) fn connect<'a>(
 impl<'a> Live<'a> {
     fn import<'s>(&'s self, scope: &'s ThreadScope<'s, '_>) -> anyhow::Result<()> {
         // The import is listed already, and others would take it for dead if it did not answer during the copy.
-        self.spawn(scope, Box::new(|| self.watch()))?;
-        self.spawn(scope, Box::new(|| lag::report(self)))?;
+        self.spawn(scope, || self.watch())?;
+        self.spawn(scope, || lag::report(self))?;
         let mut announced = if self.take_over()? { None } else { Some(self.announce()?) };
-        self.spawn(scope, Box::new(|| self.watch_cluster()))?;
+        self.spawn(scope, || self.watch_cluster())?;
         if self.source.is_feed() {
-            self.spawn(scope, Box::new(|| source_history::follow_state_ids(self)))?;
+            self.spawn(scope, || source_history::follow_state_ids(self))?;
         }
         self.progress.phase("receiving", Total::Unknown);
         if let Some(offset) = self.feeds[0].applied() {
@@ -178,17 +178,11 @@ impl<'a> Live<'a> {
             self.say_following(&format!("continuing at offset {offset}"), 0);
         }
         for feed in &self.feeds {
-            self.spawn(
-                scope,
-                Box::new(move || Receiver::new(self.source, feed, self.progress, Some(self)).run()),
-            )?;
-            self.spawn(
-                scope,
-                Box::new(move || {
-                    replica_set::monitor(self, feed);
-                    Ok(())
-                }),
-            )?;
+            self.spawn(scope, move || Receiver::new(self.source, feed, self.progress, Some(self)).run())?;
+            self.spawn(scope, move || {
+                replica_set::monitor(self, feed);
+                Ok(())
+            })?;
         }
         loop {
             // The first copies are loaded together.
@@ -313,15 +307,12 @@ impl<'a> Live<'a> {
     ) -> anyhow::Result<()> {
         feed.is_applying.store(true, SeqCst);
         stream.is_loaded.store(true, SeqCst);
-        self.spawn(
-            scope,
-            Box::new(move || {
-                let failed = || format!("cannot follow the source {}", feed.servers.primary());
-                Applier::new(self, feed).run(&stream).with_context(failed)?;
-                feed.is_applying.store(false, SeqCst);
-                Ok(())
-            }),
-        )
+        self.spawn(scope, move || {
+            let failed = || format!("cannot follow the source {}", feed.servers.primary());
+            Applier::new(self, feed).run(&stream).with_context(failed)?;
+            feed.is_applying.store(false, SeqCst);
+            Ok(())
+        })
     }
 
     /// Says that the import follows, after `what` it has done and the `keys` that it has copied.
@@ -426,7 +417,8 @@ impl<'a> Live<'a> {
 
     /// Prints the last line of an import that has succeeded.
     pub(super) fn finish(&self, text: &str) {
-        let counts = json!({ "commands": self.counts.commands.load(SeqCst), "skipped": self.counts.skipped.load(SeqCst) });
+        let Counts { commands, skipped, .. } = &self.counts;
+        let counts = json!({ "commands": commands.load(SeqCst), "skipped": skipped.load(SeqCst) });
         self.progress.finish(text, counts);
     }
 
@@ -479,15 +471,17 @@ impl<'a> Live<'a> {
     fn spawn<'s>(
         &'s self,
         scope: &'s ThreadScope<'s, '_>,
-        work: Box<dyn FnOnce() -> anyhow::Result<()> + Send + 's>,
+        work: impl FnOnce() -> anyhow::Result<()> + Send + 's,
     ) -> anyhow::Result<()> {
-        let spawned = std::thread::Builder::new().name("import".to_owned()).spawn_scoped(scope, move || {
+        // With a box, the large code that starts a thread is compiled once.
+        let run: Box<dyn FnOnce() + Send + 's> = Box::new(move || {
             if let Err(error) = work() {
                 self.threads.fail(error);
                 // The main thread may be loading, and must not go on writing for an import that has failed.
                 self.loader.abandon();
             }
         });
+        let spawned = std::thread::Builder::new().name("import".to_owned()).spawn_scoped(scope, run);
         spawned.map(drop).context("cannot start a thread")
     }
 

@@ -5,6 +5,7 @@
 //!
 //! Memory is bounded: the open batches hold about 16 MiB, and each thread has one batch with one more waiting.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -12,7 +13,6 @@ use std::thread::JoinHandle;
 use anyhow::Context as _;
 use crossbeam::channel::{Sender, bounded};
 use parking_lot::Mutex;
-use ringfort_cluster::sort;
 use ringfort_rdb::Value;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId, Slot};
@@ -92,7 +92,11 @@ impl Open {
         connections.across_splits(|connections, count| {
             let is_second_round = connections.attempts != first_attempt;
             let mut existing = Vec::new();
-            for (partition, keys) in sort::groups(self.keys.iter().map(|key| (count.of(key.slot), key))) {
+            let mut by_partition: BTreeMap<PartitionId, Vec<&OpenKey>> = BTreeMap::new();
+            for key in &self.keys {
+                by_partition.entry(count.of(key.slot)).or_default().push(key);
+            }
+            for (partition, keys) in by_partition {
                 let (strings, others): (Vec<_>, Vec<_>) =
                     keys.into_iter().partition(|key| key.commands.is_none());
                 let mut batch = Batch::of(database, partition, count);

@@ -7,7 +7,8 @@ mod json;
 #[cfg(test)]
 mod tests;
 
-use ringfort_cluster::sort;
+use std::collections::BTreeMap;
+
 use ringfort_resp::Command;
 use ringfort_resp::commands::is_option;
 use serde::{Deserialize, Serialize};
@@ -182,10 +183,9 @@ fn divide_by_key(write: Write) -> Vec<Write> {
     if write.spec.command != Command::JsonMSet {
         return vec![write];
     }
-    let by_key = sort::groups(write.args[1..].chunks(3).map(|part| (&part[0], part)));
-    let replaced = |parts: &[&[Vec<u8>]]| {
-        let args: Vec<&[u8]> = parts.iter().copied().flatten().map(Vec::as_slice).collect();
-        write.replaced(Command::JsonMSet, &args)
-    };
-    by_key.iter().map(|(_, parts)| replaced(parts)).collect()
+    let mut by_key: BTreeMap<&[u8], Vec<&[u8]>> = BTreeMap::new();
+    for part in write.args[1..].chunks(3) {
+        by_key.entry(&part[0]).or_default().extend(part.iter().map(Vec::as_slice));
+    }
+    by_key.values().map(|args| write.replaced(Command::JsonMSet, args)).collect()
 }
