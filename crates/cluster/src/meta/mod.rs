@@ -61,6 +61,13 @@ enum Operation {
     Edit(MetaChange),
 }
 
+impl Operation {
+    /// This is not part of the generic [`MetaMachine::apply`], whose callers would each compile the decoder of the whole map.
+    fn decode(body: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(body)
+    }
+}
+
 /// The state machine of the meta group.
 #[derive(Debug, Default)]
 pub struct MetaMachine {
@@ -114,7 +121,7 @@ impl MetaMachine {
             let restarts = self.map.as_ref().map(lost::restarts);
             // A malformed operation is refused, and is not an error of `apply`. Every replica parses the same bytes, so
             // an error would stop all of them for good.
-            let outcome = match serde_json::from_slice(op.body) {
+            let outcome = match Operation::decode(op.body) {
                 Ok(Operation::Change(change)) => self.change(*change),
                 Ok(Operation::Edit(change)) => self.edit(change.read_by(self.rules()), entry.log_time_ms),
                 Err(_) => Err(MetaError::Malformed),
