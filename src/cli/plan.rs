@@ -386,7 +386,7 @@ fn leave_out_new_nodes(wanted: &mut Wanted, map: &ClusterMap) -> anyhow::Result<
 pub(super) fn fetch_cluster(config: &Config, target: &Target) -> anyhow::Result<(ClusterMap, Status)> {
     match &target.config {
         Some(file) => fetch_from_all(config, &file.display().to_string()),
-        None => with_status(target.map(epoch_of)?),
+        None => with_status(target.map_json()?),
     }
 }
 
@@ -395,16 +395,12 @@ pub(super) fn fetch_cluster(config: &Config, target: &Target) -> anyhow::Result<
 /// # Errors
 /// No node answers.
 pub(super) fn fetch_from_all(config: &Config, file: &str) -> anyhow::Result<(ClusterMap, Status)> {
-    with_status(map_of(config, file, epoch_of)?)
+    with_status(map_of(config, file)?)
 }
 
 /// Fetches the map with its settings and users, through the peer ports.
 fn whole_map(config: &Config, map: &ClusterMap) -> anyhow::Result<ClusterMap> {
-    MetaGroup::of(config, "plan")?.current_map(map).map_err(anyhow::Error::msg)
-}
-
-fn epoch_of(map: &serde_json::Value) -> Option<u64> {
-    map["epoch"].as_u64()
+    Ok(MetaGroup::of(config, "plan")?.current_map(map)?)
 }
 
 /// If `error` says that the cluster has another name than `config`, points at the lines of `file` that cannot change.

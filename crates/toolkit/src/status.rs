@@ -69,7 +69,7 @@ pub fn fetch_confirmed(target: &Target, wait_us: u64) -> anyhow::Result<Status> 
 /// # Errors
 /// No process answers.
 pub fn fetch_status(target: &Target) -> anyhow::Result<Status> {
-    fetch_status_of(&target.map(|map: &Value| map["epoch"].as_u64())?)
+    fetch_status_of(&target.map_json()?)
 }
 
 /// Queries the nodes in a reply to RINGFORT MAP, and merges their replies. A node that does not answer is reported as down.
@@ -102,12 +102,9 @@ pub fn fetch_status_of(reply: &Value) -> anyhow::Result<Status> {
 ///
 /// # Errors
 /// The map is inconsistent.
-pub fn merge_json(
-    map: &str,
-    nodes: impl Iterator<Item = anyhow::Result<impl AsRef<[u8]>>>,
-) -> anyhow::Result<(Status, Vec<Section>)> {
-    let answers = nodes.map(|json| Ok(serde_json::from_slice(json?.as_ref())?));
-    let reply = serde_json::from_str(map)?;
+pub fn merge_json(map: &str, nodes: Vec<anyhow::Result<Vec<u8>>>) -> anyhow::Result<(Status, Vec<Section>)> {
+    let answers = nodes.into_iter().map(|json| Ok(serde_json::from_slice(&json?)?));
+    let reply = serde_json::from_slice(map.as_bytes())?;
     let mut status = merge(&parse_map(&reply)?, answers.collect());
     status.open_addresses = open_addresses(&reply);
     status.at_ms = system::wall_us() / 1000;

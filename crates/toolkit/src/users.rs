@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use ringfort_client::Login;
 use ringfort_client::terminal::escape;
+use ringfort_cluster::sort;
 use ringfort_resp::{Value, commands};
 use ringfort_wire::acl::{DEFAULT_USER, OPEN_LINE, USERS_BYTES_MAX, USERS_MAX, User, check_name};
 
@@ -76,8 +77,8 @@ impl Users {
         let (mut users, mut problems) = (Self::default(), Vec::new());
         for (number, line) in (1..).zip(text.lines()) {
             if let Err(why) = users.add(line) {
-                let why =
-                    invisible::describe(line).map_or(why, |found| format!("the line is not valid; {found}"));
+                let why = invisible::describe(line)
+                    .map_or(why.to_string(), |found| format!("the line is not valid; {found}"));
                 problems.push(format!("{file}:{number}: {}", escape(&why)));
             }
         }
@@ -119,20 +120,18 @@ impl Users {
         self.0.get(DEFAULT_USER).is_some_and(|user| user.accepts(None))
     }
 
-    fn add(&mut self, line: &str) -> Result<(), String> {
-        let without_code = |error: &str| error.trim_start_matches("ERR ").to_owned();
+    fn add(&mut self, line: &str) -> anyhow::Result<()> {
+        let without_code = |error: &str| anyhow::anyhow!("{}", error.trim_start_matches("ERR "));
         let mut words = line.split_ascii_whitespace();
         let name = match (words.next(), words.next()) {
             (None, _) => return Ok(()),
             (Some(first), _) if first.starts_with('#') => return Ok(()),
             (Some("user"), Some(name)) => check_name(name.as_bytes()).map_err(without_code)?,
-            _ => return Err("write `user NAME RULES...`".to_owned()),
+            _ => anyhow::bail!("write `user NAME RULES...`"),
         };
         let user = User::default().with_rules(words).map_err(|error| without_code(&error.to_string()))?;
-        match self.0.insert(name.to_owned(), user) {
-            Some(_) => Err(format!("the user '{name}' is there twice")),
-            None => Ok(()),
-        }
+        anyhow::ensure!(self.0.insert(name.to_owned(), user).is_none(), "the user '{name}' is there twice");
+        Ok(())
     }
 }
 
@@ -297,7 +296,7 @@ fn edits(mut current: Users, wanted: Users, prunes: bool, own: &str) -> Vec<Edit
         wanted.0.into_iter().map(edit).filter(|edit| edit.was != edit.wanted).collect();
     let others = current.0.into_iter().filter(|(name, _)| prunes && name != DEFAULT_USER);
     edits.extend(others.map(|(name, user)| Edit { name, was: Some(user), wanted: None }));
-    edits.sort_by_key(|edit| edit.name == own);
+    sort::by_key(&mut edits, |edit| edit.name == own);
     edits
 }
 

@@ -367,9 +367,17 @@ impl ClusterMap {
     /// # Errors
     /// A message that says what is wrong.
     pub fn from_json_of_any_level(json: &[u8]) -> Result<Self, String> {
-        let map = serde_json::from_slice::<Self>(json).map_err(|e| format!("cluster map: {e}"))?;
+        let map = Self::from_reply(json).map_err(|e| format!("cluster map: {e}"))?;
         map.check()?;
         Ok(map)
+    }
+
+    /// Reads a reply to `RINGFORT MAP`, of any level. Use this instead of `serde_json`, which would compile the decoder again.
+    ///
+    /// # Errors
+    /// The reply is no map.
+    pub fn from_reply(json: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(json)
     }
 
     /// Checks what the readers of a map rely on.

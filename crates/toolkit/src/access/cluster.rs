@@ -10,13 +10,14 @@ pub use retry::{Retry, is_retryable};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use ringfort_cluster::sort;
 use ringfort_resp::reply::Value;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::MapNode;
 
 use super::client::{AccessDenied, Client};
-use super::find::{Target, address_of, connect, in_parallel, query_json};
+use super::find::{Target, address_of, connect, decode, in_parallel, query};
 
 /// Timeout for a reply that may wait for a disk, a long command or the meta group.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,7 +41,7 @@ impl Cluster {
     /// # Errors
     /// No node answers.
     pub fn find(target: &Target) -> anyhow::Result<Self> {
-        let view = View::parse(target.map(|json: &serde_json::Value| json["epoch"].as_u64())?)?;
+        let view = View::parse(&target.map_json()?)?;
         let mut cluster = Self { map: view.map, views: Vec::new() };
         let errors = cluster.ask_for_views();
         match errors.into_iter().next() {
@@ -67,8 +68,7 @@ impl Cluster {
 
     /// Asks all nodes whether a partition has restarted since its `incarnation`.
     pub fn has_restarted(&self, partition: PartitionId, incarnation: u32) -> bool {
-        let mut now = Self { map: self.map.clone(), views: Vec::new() };
-        now.ask_for_views();
+        let now = Self::of(self.map.clone());
         let maps = now.views.iter().flatten().map(|view| &view.map);
         maps.filter(|map| map.cluster_id == self.map.cluster_id && map.partitions == self.map.partitions)
             .filter_map(|map| map.groups.get(usize::from(partition.0)))
@@ -78,7 +78,7 @@ impl Cluster {
     fn ask_for_views(&mut self) -> Vec<anyhow::Error> {
         let views = in_parallel(&self.map.nodes, |node| {
             let view =
-                connect(address_of(node)).and_then(|mut client| View::parse(query_json(&mut client, "MAP")?));
+                connect(address_of(node)).and_then(|mut client| View::parse(&query(&mut client, "MAP")?));
             view.with_context(|| name_of(node))
         });
         let mut errors = Vec::new();
@@ -121,15 +121,15 @@ impl Cluster {
     /// The command has failed on all nodes.
     pub fn ask_any(&self, command: &[&str]) -> anyhow::Result<Value> {
         let mut nodes: Vec<_> = self.map.nodes.iter().zip(&self.views).collect();
-        nodes.sort_by_key(|(_, view)| std::cmp::Reverse(view.as_ref().map(|view| view.map.epoch)));
+        sort::by_key(&mut nodes, |(_, view)| std::cmp::Reverse(view.as_ref().map(|view| view.map.epoch)));
         ask_in_turn(nodes.into_iter().map(|(node, _)| node), name_of, |node| connect_to(node)?.call(command))
     }
 }
 
 impl View {
-    fn parse(mut json: serde_json::Value) -> anyhow::Result<Self> {
+    fn parse(json: &serde_json::Value) -> anyhow::Result<Self> {
         let map = ClusterMap::from_json(json.to_string().as_bytes()).map_err(anyhow::Error::msg)?;
-        Ok(Self { map, leaders: serde_json::from_value(json["leaders"].take()).unwrap_or_default() })
+        Ok(Self { map, leaders: decode(&json["leaders"], "MAP").unwrap_or_default() })
     }
 }
 

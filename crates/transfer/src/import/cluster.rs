@@ -51,6 +51,8 @@ pub(super) struct Cluster {
     place_locks: Vec<Mutex<()>>,
     /// The connection for reading and changing the map.
     control: Mutex<Client>,
+    /// Connections that no thread uses now.
+    idle: Mutex<Vec<Client>>,
 }
 
 impl Cluster {
@@ -59,7 +61,7 @@ impl Cluster {
     /// # Errors
     /// The cluster does not answer, or its peer ports do not.
     pub(super) fn connect(args: &Args, id: u32) -> anyhow::Result<Self> {
-        let map: ClusterMap = args.target.map(|map: &ClusterMap| map.epoch)?;
+        let map = args.target.map()?;
         let seeds: Vec<String> = map.nodes.iter().map(|node| node.peer.clone()).collect();
         let secret = match &args.target.at {
             _ if args.peer_secret.is_some() => args.peer_secret.clone(),
@@ -97,6 +99,7 @@ impl Cluster {
             partitions: map.partitions,
             place_locks: map.partitions.iter().map(|_| Mutex::new(())).collect(),
             control: Mutex::new(control),
+            idle: Mutex::default(),
         })
     }
 
@@ -234,10 +237,29 @@ impl Cluster {
         self.change(&["ACKNOWLEDGE", &NO_IMPORT.to_string()])
     }
 
+    /// Calls `work` with a connection to the cluster.
+    ///
+    /// # Errors
+    /// The system refuses a connection, or `work` fails.
+    pub(super) fn with_connection<T>(
+        &self,
+        work: impl FnOnce(&mut Client) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let mut connection = self.take_connection()?;
+        work(&mut connection).inspect(|_| self.idle.lock().push(connection))
+    }
+
+    fn take_connection(&self) -> anyhow::Result<Client> {
+        // The cluster's setting `timeout` may have closed a connection that was idle.
+        let idle = self.idle.lock().pop();
+        let idle = idle.and_then(|mut connection| connection.call(&["PING"]).is_ok().then_some(connection));
+        idle.map_or_else(|| self.open(), Ok)
+    }
+
     /// The proxy's map.
     pub(super) fn map(&self) -> anyhow::Result<ClusterMap> {
         let reply = self.control.lock().call(&["RINGFORT", "MAP"])?;
-        Ok(serde_json::from_slice(reply.as_bytes().unwrap_or_default())?)
+        Ok(ClusterMap::from_reply(reply.as_bytes().unwrap_or_default())?)
     }
 
     fn sync(&self) -> anyhow::Result<()> {
@@ -291,10 +313,6 @@ fn open(proxy: &Running, id: u32) -> anyhow::Result<Client> {
     if let Some(Login { user, password, .. }) = Login::current() {
         connection.call(&ringfort_session::tool_login(&user, &password))?;
     }
-    connection.call(&["RINGFORT", "IMPORT", "WRITES", &id.to_string()])?;
-    // The setting `pipeline-order` could otherwise make each command wait for the one before.
-    connection.call(&["CLIENT", "ORDER", "KEY"])?;
-    // Under the setting `acknowledge leader`, an answered write could be lost when this proxy ends.
-    connection.call(&["CLIENT", "ACKNOWLEDGE", "MAJORITY"])?;
+    connection.prepare_for_writes(Some(id))?;
     Ok(connection)
 }

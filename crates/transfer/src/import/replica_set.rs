@@ -3,11 +3,12 @@
 //! Nobody tells the import of a failover, because it has no port that Sentinel or a cluster could reach. So it remembers the
 //! replicas that the primary lists, and recognises a promoted one by its former replication id.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use ringfort_cluster::sort;
 use ringfort_toolkit::access::find::in_parallel;
 use ringfort_toolkit::process::pause;
 
@@ -102,7 +103,7 @@ impl ReplicaSet {
 /// that has become a replica.
 pub(super) fn monitor(live: &Live<'_>, feed: &Feed<'_>) {
     let mut server = Server::new(&feed.primary.access, feed.servers.primary());
-    while !live.is_over() {
+    while !live.threads.is_over() {
         if server.address != feed.servers.primary() {
             server = Server::new(&feed.primary.access, feed.servers.primary());
         }
@@ -126,7 +127,7 @@ pub(super) fn follow_failover(live: &Live<'_>, feed: &Feed<'_>, address: &str, i
     // A former primary of a cluster may have become the replica of other slots, so there the cluster must tell.
     let named = match feed.primary.slots.0 {
         // After the cut-over, the server's primary may be a feed of this cluster, which must not get the source's password.
-        None if live.is_promoted() => None,
+        None if live.promotion.is_done() => None,
         None => info.and_then(Info::primary_address),
         Some(_) => {
             let nodes =
@@ -134,8 +135,8 @@ pub(super) fn follow_failover(live: &Live<'_>, feed: &Feed<'_>, address: &str, i
             live.source.owner_of(&feed.primary.slots, nodes.filter(|node| node != address || info.is_some()))
         }
     };
-    let candidates: BTreeSet<String> = feed.servers.others().into_iter().chain(named.clone()).collect();
-    let candidates: Vec<String> = candidates.into_iter().filter(|candidate| candidate != address).collect();
+    let mut candidates = sort::distinct(feed.servers.others().into_iter().chain(named.clone()));
+    candidates.retain(|candidate| candidate != address);
     let id = feed.servers.id();
     let rank = |candidate: &str, info: &Info| {
         let is_named = named.as_deref() == Some(candidate);

@@ -104,13 +104,16 @@ impl Survey {
         progress: &Progress,
     ) -> anyhow::Result<()> {
         let mut misplaced = 0;
-        records::read(input, filter, Some(progress), |item| {
+        records::read(input, filter, Some(progress), &mut |item| {
             match item {
                 Item::Key(database, record) => return self.add_key(database, record),
                 Item::Library(code) => {
                     if let Err(error) = self.add_library(code) {
                         let line = quoted(code.split(|byte| *byte == b'\n').next().unwrap_or_default());
-                        self.list(&format!("the library {line} is refused: {}", escape(&error)), progress);
+                        self.list(
+                            &format!("the library {line} is refused: {}", escape(&error.to_string())),
+                            progress,
+                        );
                     }
                 }
                 Item::Aux(name, value) => self.add_aux(name, value, progress),
@@ -154,15 +157,15 @@ impl Survey {
 
     /// Keeps a library if the cluster would accept it. The servers of a Redis Cluster each have a copy, so a later one
     /// replaces an earlier one of its name.
-    fn add_library(&mut self, code: &[u8]) -> Result<(), String> {
-        let mut library = [named(code)?];
-        examine(&mut library)?;
+    fn add_library(&mut self, code: &[u8]) -> anyhow::Result<()> {
+        let mut library = [named(code).map_err(anyhow::Error::msg)?];
+        examine(&mut library).map_err(anyhow::Error::msg)?;
         let [library] = library;
         self.libraries.retain(|other| other.name != library.name);
         let all = || self.libraries.iter().chain([&library]);
         let functions: usize = all().map(|library| library.functions.len()).sum();
         if all().map(Library::bytes).sum::<usize>() > LIBRARIES_BYTES_MAX || functions > FUNCTIONS_MAX {
-            return Err(format!("all libraries together may have 4 MiB and {FUNCTIONS_MAX} functions"));
+            anyhow::bail!("all libraries together may have 4 MiB and {FUNCTIONS_MAX} functions");
         }
         self.libraries.push(library);
         Ok(())
@@ -333,9 +336,10 @@ impl Survey {
     /// The fields of the result with `--json`.
     pub(super) fn json(&self) -> serde_json::Value {
         let databases = self.databases.iter().map(|(database, counts)| {
-            let types: BTreeMap<&str, u64> = self.shown_types().zip(counts.types).collect();
             let mut json = json!(counts);
-            (json["database"], json["types"]) = (json!(database), json!(types));
+            json["database"] = json!(database);
+            json["types"] = json!({});
+            self.shown_types().zip(counts.types).for_each(|(name, keys)| json["types"][name] = json!(keys));
             json
         });
         json!({
