@@ -78,7 +78,7 @@ impl Users {
         for (number, line) in (1..).zip(text.lines()) {
             if let Err(why) = users.add(line) {
                 let why = invisible::describe(line)
-                    .map_or(why.to_string(), |found| format!("the line is not valid; {found}"));
+                    .map_or_else(|| why.to_string(), |found| format!("the line is not valid; {found}"));
                 problems.push(format!("{file}:{number}: {}", escape(&why)));
             }
         }

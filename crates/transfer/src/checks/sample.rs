@@ -5,8 +5,9 @@
 //! # Invariants
 //! - A key that has differed in the same way at every look is never let through for lack of time.
 
-use ringfort_cluster::sort;
 use std::time::Duration;
+
+use ringfort_cluster::sort;
 
 use super::{Omission, Omissions, Tolerance};
 use crate::compare::{Comparison, Databases, Detail, Difference, Finding, Key, Options, Side, Verdict};

@@ -125,7 +125,7 @@ fn take_records(
             Ok(Some(Record::Aux(name, value))) => take(Item::Aux(&name, &value))?,
             Ok(Some(Record::Function(_))) if filter.skips_functions => {}
             Ok(Some(Record::Function(code))) => take(Item::Library(&code))?,
-            Ok(Some(Record::Key(record))) => take_key((*record).into(), reader, input, filter, &mut take)?,
+            Ok(Some(Record::Key(record))) => take_key((*record).into(), reader, input, filter, take)?,
             // Old servers could save a collection without elements, which means that the key does not exist.
             Err(FileError::Key { error: ReadError::Empty, .. }) => {}
             Err(error) => {
@@ -135,7 +135,7 @@ fn take_records(
                     let value = Content::decode(&payload)?;
                     let record =
                         KeyRecord { database: reader.database(), key: key.clone(), value, expires_ms };
-                    take_key(record, reader, input, filter, &mut take)?;
+                    take_key(record, reader, input, filter, take)?;
                     continue;
                 }
                 let why = match (&error, reader.foreign()) {
@@ -158,7 +158,7 @@ fn take_key(
     reader: &FileReader,
     input: &Input,
     filter: &mut Filter,
-    take: impl FnOnce(Item<'_>) -> anyhow::Result<()>,
+    take: &mut dyn FnMut(Item<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     if !filter.includes(record.database) || is_partial_copy(reader, &record.key) {
         return Ok(());
