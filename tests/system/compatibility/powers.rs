@@ -51,7 +51,7 @@ fn writes_that_show_a_power_are_refused_until_the_level_is_raised() {
         let reply = last_reply(write);
         assert!(reply.contains(REFUSAL), "{write}: {reply}");
     }
-    let direct = cluster.node_client(cluster.leader_of("j")).call("JSON.NUMPOWBY j $ 1.5");
+    let direct = cluster.node_client(cluster.leader_of("{j}a")).call("JSON.NUMPOWBY j $ 1.5");
     assert!(direct.contains(REFUSAL), "{direct}");
 
     // A read leaves no mark for the next entry, and neither exact powers nor logarithms need the library.
