@@ -195,5 +195,25 @@ impl<'a, T: Field<'a>> Tail<'a> for Vec<T> {
     }
 }
 
+impl Tail<'_> for String {
+    fn put_tail(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(self.as_bytes());
+    }
+
+    fn get_tail(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        Self::from_utf8(Vec::get_tail(r)?).map_err(|_| r.malformed())
+    }
+}
+
+impl Tail<'_> for NodeId {
+    fn put_tail(&self, out: &mut Vec<u8>) {
+        self.0.put_tail(out);
+    }
+
+    fn get_tail(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        String::get_tail(r).map(Self)
+    }
+}
+
 #[cfg(test)]
 pub(crate) mod tests;

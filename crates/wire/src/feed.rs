@@ -13,7 +13,8 @@ use ringfort_resp::Effects;
 pub use unit::{RecordedEntry, Unit, UnitKind};
 
 use crate::ClusterMap;
-use crate::frame::{Reader, WireError, put_bytes};
+use crate::codec::{Field as _, Tail as _, fields};
+use crate::frame::{Reader, WireError};
 use ringfort_ring::PartitionId;
 
 /// The setting that bounds the units of one node, in bytes.
@@ -56,6 +57,9 @@ pub struct Cursor {
     /// The bytes of the next entry that this connection has received as [pieces](Answer::Piece); usually 0.
     pub offset: u32,
 }
+
+fields!(Position { splits, partition, incarnation, index });
+fields!(Cursor { after, offset });
 
 /// What a feed asks of one worker.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -105,15 +109,12 @@ impl ClusterMap {
 impl Position {
     /// Appends the splits (1), the partition (2), the incarnation (4) and the index (8).
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.push(self.splits);
-        out.extend_from_slice(&self.partition.0.to_le_bytes());
-        out.extend_from_slice(&self.incarnation.to_le_bytes());
-        out.extend_from_slice(&self.index.to_le_bytes());
+        self.put(out);
     }
 
     /// Reads a position, or fails if too few bytes are left.
     pub fn decode(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        Ok(Self { splits: r.u8()?, partition: PartitionId(r.u16()?), incarnation: r.u32()?, index: r.u64()? })
+        Self::get(r)
     }
 }
 
@@ -134,7 +135,7 @@ impl Request {
             Ok(Self::Keep { feed, report: report.to_vec(), positions: decode_rest(r, Position::decode)? })
         } else if verb.eq_ignore_ascii_case(b"READ") {
             let (wait_ms, bytes) = (r.u32()?, r.u32()?);
-            let cursors = decode_rest(r, |r| Ok(Cursor { after: Position::decode(r)?, offset: r.u32()? }))?;
+            let cursors = decode_rest(r, Cursor::get)?;
             let with_histories = bytes & WITH_HISTORIES != 0;
             Ok(Self::Read { wait_ms, bytes: bytes & !WITH_HISTORIES, cursors, with_histories })
         } else if verb.eq_ignore_ascii_case(b"DROP") {
@@ -149,30 +150,25 @@ impl Request {
     /// Returns the words of the whole command for `worker`.
     pub fn words(&self, worker: u16) -> [Vec<u8>; 5] {
         let mut fields = Vec::new();
+        let out = &mut fields;
         let verb = match self {
             Self::Keep { feed, positions, report } => {
-                fields.extend_from_slice(&feed.to_le_bytes());
-                put_bytes(&mut fields, report);
-                positions.iter().for_each(|position| position.encode(&mut fields));
+                feed.put(out);
+                report.put(out);
+                positions.put_tail(out);
                 "KEEP"
             }
             Self::Read { wait_ms, bytes, cursors, with_histories } => {
-                let bytes = if *with_histories { bytes | WITH_HISTORIES } else { *bytes };
-                fields.extend_from_slice(&wait_ms.to_le_bytes());
-                fields.extend_from_slice(&bytes.to_le_bytes());
-                for cursor in cursors {
-                    cursor.after.encode(&mut fields);
-                    fields.extend_from_slice(&cursor.offset.to_le_bytes());
-                }
+                (*wait_ms, if *with_histories { bytes | WITH_HISTORIES } else { *bytes }).put(out);
+                cursors.put_tail(out);
                 "READ"
             }
             Self::Drop { feed } => {
-                fields.extend_from_slice(&feed.to_le_bytes());
+                feed.put(out);
                 "DROP"
             }
             Self::Lag { state, lag_ms } => {
-                fields.extend_from_slice(&state.to_le_bytes());
-                fields.extend_from_slice(&lag_ms.to_le_bytes());
+                (*state, *lag_ms).put(out);
                 "LAG"
             }
         };

@@ -35,8 +35,9 @@
 //! `Challenge`: 32 bytes, a nonce. `Proof`: 32 bytes. Body of `HelloAck`: feature level (2), cluster id (16), store id (16),
 //! number of workers (2), node id behind its length (4 + n), proof (32, or none without a secret).
 
-use crate::frame::{self, FrameKind, Reader, WireError, put_bytes};
-use crate::secret::{NONCE_BYTES, Nonce, PeerSecret};
+use crate::codec::{Field as _, Tail, fields, framed, variants};
+use crate::frame::{self, FrameKind, Reader, WireError};
+use crate::secret::{Nonce, PeerSecret};
 use ringfort_resp::level;
 
 /// Largest frame of a handshake.
@@ -84,6 +85,8 @@ pub enum Channel {
     Control = 4,
 }
 
+variants!(Channel { 1 Raft, 2 Requests, 3 Snapshot, 4 Control });
+
 /// The first frame of a link.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hello {
@@ -105,19 +108,24 @@ pub struct Hello {
     pub nonce: Option<Nonce>,
 }
 
+fields!(Hello { feature_level, channel, cluster_id, store_id, worker, to_worker, node; ..nonce });
+
+impl Tail<'_> for Option<Nonce> {
+    fn put_tail(&self, out: &mut Vec<u8>) {
+        out.extend(self.iter().flatten());
+    }
+
+    fn get_tail(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        (!r.is_empty()).then(|| r.array()).transpose()
+    }
+}
+
 impl Hello {
     /// Appends the frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
         frame::put(out, FrameKind::Hello, |out| {
-            out.extend_from_slice(&MAGIC.to_le_bytes());
-            out.extend_from_slice(&level::encode(self.feature_level).to_le_bytes());
-            out.push(self.channel as u8);
-            out.extend_from_slice(&self.cluster_id.to_le_bytes());
-            out.extend_from_slice(&self.store_id.to_le_bytes());
-            out.extend_from_slice(&self.worker.to_le_bytes());
-            out.extend_from_slice(&self.to_worker.to_le_bytes());
-            put_bytes(out, self.node.as_bytes());
-            out.extend_from_slice(self.nonce.as_ref().map_or(&[], |n| n));
+            MAGIC.put(out);
+            Self { feature_level: level::encode(self.feature_level), ..self.clone() }.put(out);
         });
     }
 
@@ -136,27 +144,7 @@ impl Hello {
     /// Reads a frame's body, and leaves the feature level encoded.
     fn decode_fields(body: &[u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(body, "hello");
-        if r.u32()? != MAGIC {
-            return Err(r.malformed());
-        }
-        let feature_level = r.u16()?;
-        let channel = match r.u8()? {
-            1 => Channel::Raft,
-            2 => Channel::Requests,
-            3 => Channel::Snapshot,
-            4 => Channel::Control,
-            _ => return Err(r.malformed()),
-        };
-        Ok(Self {
-            feature_level,
-            channel,
-            cluster_id: r.u128()?,
-            store_id: r.u128()?,
-            worker: r.u16()?,
-            to_worker: r.u16()?,
-            node: r.text()?.to_owned(),
-            nonce: if r.is_empty() { None } else { Some(r.array::<NONCE_BYTES>()?) },
-        })
+        if r.u32()? == MAGIC { Self::get(&mut r) } else { Err(r.malformed()) }
     }
 }
 
@@ -175,31 +163,7 @@ pub struct HelloAck {
     pub node: String,
 }
 
-impl HelloAck {
-    /// The frame's body without the proof.
-    fn body(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        out.extend_from_slice(&self.feature_level.to_le_bytes());
-        out.extend_from_slice(&self.cluster_id.to_le_bytes());
-        out.extend_from_slice(&self.store_id.to_le_bytes());
-        out.extend_from_slice(&self.workers.to_le_bytes());
-        put_bytes(&mut out, self.node.as_bytes());
-        out
-    }
-
-    /// Decodes a frame's body. Also returns the remaining bytes, which are the proof.
-    fn decode(body: &[u8]) -> Result<(Self, &[u8]), WireError> {
-        let mut r = Reader::new(body, "hello answer");
-        let ack = Self {
-            feature_level: r.u16()?,
-            cluster_id: r.u128()?,
-            store_id: r.u128()?,
-            workers: r.u16()?,
-            node: r.text()?.to_owned(),
-        };
-        Ok((ack, r.rest()))
-    }
-}
+fields!(HelloAck { feature_level, cluster_id, store_id, workers, node });
 
 /// The handshake of the side that connects.
 #[derive(Debug)]
@@ -244,12 +208,13 @@ impl<'a> Initiator<'a> {
                 Ok(None)
             }
             (FrameKind::HelloAck, secret) => {
-                let (ack, proof) = HelloAck::decode(body).map_err(|_| ORDER)?;
+                let mut r = Reader::new(body, "hello answer");
+                let ack = HelloAck::get(&mut r).map_err(|_| ORDER)?;
                 if let Some(secret) = secret {
                     // A node that skipped the challenge has proved nothing, and must not bypass the secret.
                     let nonce = self.challenge.as_ref().ok_or(UNPROVEN)?;
-                    let body = ack.body();
-                    if !secret.is_proof(ANSWERS, &bound(&[&self.hello, nonce, &body], &self.binding), proof) {
+                    let (body, proof) = body.split_at(body.len() - r.rest().len());
+                    if !secret.is_proof(ANSWERS, &bound(&[&self.hello, nonce, body], &self.binding), proof) {
                         return Err(UNPROVEN.to_owned());
                     }
                 }
@@ -329,7 +294,8 @@ impl<'a> Responder<'a> {
 
     /// Appends the answer that opens the link.
     pub fn accept(&self, ack: &HelloAck, out: &mut Vec<u8>) {
-        let body = ack.body();
+        let mut body = Vec::new();
+        ack.put(&mut body);
         frame::put(out, FrameKind::HelloAck, |out| {
             out.extend_from_slice(&body);
             if let (Some(secret), Some((_, hello))) = (self.secret, &self.hello) {
@@ -363,31 +329,7 @@ pub struct ProbeAck {
     pub map: Vec<u8>,
 }
 
-impl ProbeAck {
-    /// Appends the frame.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        frame::put(out, FrameKind::ProbeAck, |out| {
-            out.extend_from_slice(&self.store_id.to_le_bytes());
-            out.extend_from_slice(&self.config_hash.to_le_bytes());
-            put_bytes(out, self.node.as_bytes());
-            put_bytes(out, &self.map);
-        });
-    }
-
-    /// Reads a frame's body.
-    ///
-    /// # Errors
-    /// The body is malformed.
-    pub fn decode(body: &[u8]) -> Result<Self, WireError> {
-        let mut r = Reader::new(body, "probe answer");
-        Ok(Self {
-            store_id: r.u128()?,
-            config_hash: r.u64()?,
-            node: r.text()?.to_owned(),
-            map: r.bytes()?.to_vec(),
-        })
-    }
-}
+framed!(ProbeAck { store_id, config_hash, node, map });
 
 /// A cluster tells a member that has not joined yet where to find it. The member's own file may list none of its nodes.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

@@ -9,7 +9,7 @@
 //! The list is complete: a worker does not lead any of its partitions that is missing. So each frame repairs the effect
 //! of a lost or late one. It is only a routing hint, and no guarantee depends on it.
 
-use crate::codec::fields;
+use crate::codec::{Field as _, fields};
 use crate::frame::{self, FrameKind, Reader, WireError};
 use crate::map::split::{splits_of, with_splits, without_splits};
 use ringfort_ring::{NodeId, PartitionId};
@@ -38,19 +38,13 @@ pub struct Leads {
     pub leader_terms: Vec<(PartitionId, LeaderTerm)>,
 }
 
+fields!(Leads { worker, workers, node; ..leader_terms });
+
 impl Leads {
     /// Appends the frame of a worker whose partitions are those after so many splits.
     pub fn encode(&self, splits: u8, out: &mut Vec<u8>) {
-        frame::put(out, FrameKind::Leads, |out| {
-            out.extend(with_splits(self.worker, splits).to_le_bytes());
-            out.extend(self.workers.to_le_bytes());
-            frame::put_bytes(out, self.node.0.as_bytes());
-            for (partition, leader_term) in &self.leader_terms {
-                out.extend(partition.0.to_le_bytes());
-                out.extend(leader_term.incarnation.to_le_bytes());
-                out.extend(leader_term.term.to_le_bytes());
-            }
-        });
+        let marked = Self { worker: with_splits(self.worker, splits), ..self.clone() };
+        frame::put(out, FrameKind::Leads, |out| marked.put(out));
     }
 
     /// The number of splits that a frame's body names.
@@ -64,18 +58,10 @@ impl Leads {
     /// The body is malformed.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(body, "list of led partitions");
-        let (worker, workers) = (without_splits(r.u16()?), r.u16()?);
-        let node =
-            str::from_utf8(r.bytes()?).ok().filter(|_| worker < workers).ok_or_else(|| r.malformed())?;
-        let mut leader_terms: Vec<(PartitionId, LeaderTerm)> = Vec::new();
-        while !r.is_empty() {
-            let partition = PartitionId(r.u16()?);
-            if leader_terms.last().is_some_and(|(last, _)| partition <= *last) {
-                return Err(r.malformed());
-            }
-            leader_terms.push((partition, LeaderTerm { incarnation: r.u32()?, term: r.u64()? }));
-        }
-        Ok(Self { node: NodeId(node.to_owned()), worker, workers, leader_terms })
+        let mut leads = Self::get(&mut r)?;
+        leads.worker = without_splits(leads.worker);
+        let is_valid = leads.worker < leads.workers && leads.leader_terms.is_sorted_by(|a, b| a.0 < b.0);
+        if is_valid { Ok(leads) } else { Err(r.malformed()) }
     }
 
     /// Each partition below `count` that belongs to this worker, with its leader term if the worker leads it.

@@ -2,8 +2,8 @@
 //!
 //! | frame | body |
 //! | --- | --- |
-//! | [`FrameKind::MetaChange`] | a [`MetaChange`] as JSON |
-//! | [`FrameKind::MetaAnswer`] | 1 byte: 0 done, 1 not the leader, 2 refused, 3 ask again; then the map as JSON, the leader's node id, the error, nothing |
+//! | `MetaChange` | a [`MetaChange`] as JSON |
+//! | `MetaAnswer` | 1 byte: 0 done, 1 not the leader, 2 refused, 3 ask again; then the map as JSON, the leader's node id, the error, nothing |
 //!
 //! Every [`MetaChange`] is idempotent, so a sender that gets no answer simply retries.
 
@@ -14,7 +14,7 @@ mod error;
 pub use change::MetaChange;
 pub use error::MetaError;
 
-use crate::frame::{self, FrameKind, Reader, WireError};
+use crate::codec::{framed, variants};
 use crate::map::{MapQuarantine, Moving};
 use ringfort_ring::{NodeId, Seats};
 use serde::{Deserialize, Serialize};
@@ -120,42 +120,13 @@ pub enum MetaAnswer {
     Again,
 }
 
-impl MetaAnswer {
-    /// Appends the frame.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        let (tag, rest): (u8, &[u8]) = match self {
-            Self::Done(map) => (0, map),
-            Self::NotLeader(hint) => (1, hint.as_bytes()),
-            Self::Refused(error) => (2, error.as_bytes()),
-            Self::Again => (3, &[]),
-        };
-        frame::put(out, FrameKind::MetaAnswer, |out| {
-            out.push(tag);
-            out.extend_from_slice(rest);
-        });
-    }
-
-    /// Reads a frame's body.
-    ///
-    /// # Errors
-    /// The body is malformed.
-    pub fn decode(body: &[u8]) -> Result<Self, WireError> {
-        let mut r = Reader::new(body, "answer of the meta group");
-        let (tag, rest) = (r.u8()?, r.rest());
-        let text = || core::str::from_utf8(rest).map(str::to_owned).map_err(|_| r.malformed());
-        Ok(match tag {
-            0 => Self::Done(rest.to_vec()),
-            1 => Self::NotLeader(text()?),
-            2 => Self::Refused(text()?),
-            3 => Self::Again,
-            _ => return Err(r.malformed()),
-        })
-    }
-}
+variants!(MetaAnswer { 0 Done(..map), 1 NotLeader(..leader), 2 Refused(..error), 3 Again });
+framed!(MetaAnswer);
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::frame::{self, FrameKind};
     use crate::hello::Channel;
 
     #[test]

@@ -14,6 +14,7 @@
 //! A reply has the request's number (8), then a [`ReadIndex`] for each group that the follower may read,
 //! with its fields in their order (46 bytes).
 
+use crate::codec::{Field as _, fields};
 use crate::frame::{self, FrameKind, Reader, WireError};
 
 /// A follower's request.
@@ -91,6 +92,8 @@ pub struct ReadIndex {
     accepted: u128,
 }
 
+fields!(ReadIndex { group, incarnation, term, index, time_ms, accepted });
+
 impl ReadIndex {
     /// Creates the answer for an incarnation of a group, whose last committed entry has this term and index.
     pub const fn new(group: u16, incarnation: u32, (term, index): (u64, u64), time_ms: u64) -> Self {
@@ -111,15 +114,8 @@ impl ReadIndex {
     /// Appends the frame that answers request `number`.
     pub fn encode_reply(out: &mut Vec<u8>, number: u64, answers: impl Iterator<Item = Self>) {
         frame::put(out, FrameKind::ReadIndexReply, |out| {
-            out.extend_from_slice(&number.to_le_bytes());
-            for answer in answers {
-                out.extend_from_slice(&answer.group.to_le_bytes());
-                out.extend_from_slice(&answer.incarnation.to_le_bytes());
-                out.extend_from_slice(&answer.term.to_le_bytes());
-                out.extend_from_slice(&answer.index.to_le_bytes());
-                out.extend_from_slice(&answer.time_ms.to_le_bytes());
-                out.extend_from_slice(&answer.accepted.to_le_bytes());
-            }
+            number.put(out);
+            answers.for_each(|answer| answer.put(out));
         });
     }
 
@@ -130,11 +126,7 @@ impl ReadIndex {
     pub fn decode_reply(body: &[u8]) -> Result<(u64, impl Iterator<Item = Self>), WireError> {
         let mut r = Reader::new(body, "ReadIndex reply");
         let number = r.u64()?;
-        let mut next = move || -> Result<Self, WireError> {
-            let answer = Self::new(r.u16()?, r.u32()?, (r.u64()?, r.u64()?), r.u64()?);
-            Ok(Self { accepted: r.u128()?, ..answer })
-        };
-        Ok((number, core::iter::from_fn(move || next().ok())))
+        Ok((number, core::iter::from_fn(move || Self::get(&mut r).ok())))
     }
 }
 

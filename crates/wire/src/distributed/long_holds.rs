@@ -5,7 +5,8 @@
 //! | [`Announcement`] | a read | a step's header; transaction and attempt (16 each); home (2); state (1); kind (1); slots (2); age, time limit and budget (8 each); length (4) and name; client |
 //! | [`HoldReport`] | a `Working` frame | a mark (16); partition (2); length (4) and ranges of slots (4 each); request ids (8 each) |
 
-use super::{AttemptId, HEADER_BYTES, decode_all};
+use super::{AttemptId, HEADER_BYTES};
+use crate::codec::{Field as _, fields, variants};
 use crate::frame::{self, FrameKind, Reader, WireError, put_bytes};
 use crate::request::CommandBody;
 use crate::working::Overdue;
@@ -40,6 +41,8 @@ pub enum ExecutionState {
     /// The transaction has met a limit, and has changed nothing.
     Exhausted = 3,
 }
+
+variants!(ExecutionState { 0 Running, 1 Ended, 2 Killed, 3 Exhausted });
 
 /// Tells a leader of a transaction that executes in a proxy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,13 +110,7 @@ impl Announcement {
             transaction: AttemptId::decode(r)?,
             attempt: AttemptId::decode(r)?,
             home: PartitionId(r.u16()?),
-            state: match r.u8()? {
-                0 => ExecutionState::Running,
-                1 => ExecutionState::Ended,
-                2 => ExecutionState::Killed,
-                3 => ExecutionState::Exhausted,
-                _ => return Err(r.malformed()),
-            },
+            state: ExecutionState::get(r)?,
             kind: match r.u8()? {
                 0 => None,
                 1 => Some(Overdue::Script),
@@ -147,6 +144,8 @@ pub struct HoldReport {
     pub waiting: Vec<u64>,
 }
 
+fields!(HoldReport { partition, ranges; ..waiting });
+
 impl HoldReport {
     /// Whether the body of a `Working` frame is such a report.
     #[inline]
@@ -158,10 +157,7 @@ impl HoldReport {
     pub fn encode(&self, out: &mut Vec<u8>) {
         frame::put(out, FrameKind::Working, |out| {
             out.extend(REPORT_MARK);
-            out.extend(self.partition.0.to_le_bytes());
-            let ends = self.ranges.iter().flat_map(|(first, last)| [first.0, last.0]);
-            put_bytes(out, &ends.flat_map(u16::to_le_bytes).collect::<Vec<_>>());
-            out.extend(self.waiting.iter().flat_map(|id| id.to_le_bytes()));
+            self.put(out);
         });
     }
 
@@ -172,10 +168,7 @@ impl HoldReport {
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         let r = &mut Reader::new(body, "report of held slots");
         r.array::<{ REPORT_MARK.len() }>()?;
-        let partition = PartitionId(r.u16()?);
-        let ranges = &mut Reader::new(r.bytes()?, "held slots");
-        let ranges = decode_all(ranges, |r| Ok((Slot(r.u16()?), Slot(r.u16()?))))?;
-        Ok(Self { partition, ranges, waiting: decode_all(r, Reader::u64)? })
+        Self::get(r)
     }
 }
 

@@ -1,7 +1,8 @@
 //! A worker's replies to a feed. Each is one bulk string.
 
 use super::{History, Position, decode_rest};
-use crate::frame::{Reader, WireError, put_bytes};
+use crate::codec::{Field, fields, variants};
+use crate::frame::{Reader, WireError};
 
 /// The number that begins a history, in place of that of an answer.
 const HISTORY: u8 = 6;
@@ -60,50 +61,43 @@ pub struct Progress {
     pub is_leader: bool,
 }
 
+fields!(Kept { workers, bytes, bytes_max, recorded_bytes });
+variants!(Answer<'a> {
+    0 Entries { entries, progress }, 1 Piece { bytes, total }, 2 Split { first_child },
+    3 Lacks, 4 NoReplica, 5 OtherIncarnation(incarnation)
+});
+
+impl Field<'_> for Progress {
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.through, self.unread_since_ms.unwrap_or(u64::MAX)).put(out);
+        self.is_leader.put(out);
+    }
+
+    fn get(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        let (through, unread_since_ms) = (r.u64()?, Some(r.u64()?).filter(|time_ms| *time_ms != u64::MAX));
+        Ok(Self { through, unread_since_ms, is_leader: bool::get(r)? })
+    }
+}
+
 impl Kept {
     /// The size of the encoding.
     pub const BYTES: usize = 26;
 
     /// Appends the fields in their order.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.workers.to_le_bytes());
-        out.extend([self.bytes, self.bytes_max, self.recorded_bytes].into_iter().flat_map(u64::to_le_bytes));
+        self.put(out);
     }
 
     /// Reads a reply, or fails if it is too short.
     pub fn decode(reply: &[u8]) -> Result<Self, WireError> {
-        let mut r = Reader::new(reply, "reply to a feed");
-        Ok(Self { workers: r.u16()?, bytes: r.u64()?, bytes_max: r.u64()?, recorded_bytes: r.u64()? })
+        Self::get(&mut Reader::new(reply, "reply to a feed"))
     }
 }
 
 impl<'a> Answer<'a> {
     /// Appends the number of the variant (1), and its fields in their order.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Entries { entries, progress } => {
-                out.push(0);
-                put_bytes(out, entries);
-                out.extend_from_slice(&progress.through.to_le_bytes());
-                out.extend_from_slice(&progress.unread_since_ms.unwrap_or(u64::MAX).to_le_bytes());
-                out.push(progress.is_leader.into());
-            }
-            Self::Piece { bytes, total } => {
-                out.push(1);
-                put_bytes(out, bytes);
-                out.extend_from_slice(&total.to_le_bytes());
-            }
-            Self::Split { first_child } => {
-                out.push(2);
-                first_child.encode(out);
-            }
-            Self::Lacks => out.push(3),
-            Self::NoReplica => out.push(4),
-            Self::OtherIncarnation(incarnation) => {
-                out.push(5);
-                out.extend_from_slice(&incarnation.to_le_bytes());
-            }
-        }
+        self.put(out);
     }
 
     /// Reads the reply to a READ, or fails if it is malformed.
@@ -119,31 +113,10 @@ impl<'a> Answer<'a> {
 
     /// Like [`Answer::decode_all`], with the history that precedes each answer, if any does.
     pub fn decode_with_histories(reply: &'a [u8]) -> Result<Vec<(Self, Option<History>)>, WireError> {
-        decode_rest(&mut Reader::new(reply, "reply to a feed"), |r| match r.u8()? {
-            HISTORY => {
-                let history = History::decode(r)?;
-                Ok((Self::decode(r.u8()?, r)?, Some(history)))
-            }
-            number => Ok((Self::decode(number, r)?, None)),
-        })
-    }
-
-    fn decode(number: u8, r: &mut Reader<'a>) -> Result<Self, WireError> {
-        Ok(match number {
-            0 => Self::Entries {
-                entries: r.bytes()?,
-                progress: Progress {
-                    through: r.u64()?,
-                    unread_since_ms: Some(r.u64()?).filter(|time_ms| *time_ms != u64::MAX),
-                    is_leader: r.u8()? != 0,
-                },
-            },
-            1 => Self::Piece { bytes: r.bytes()?, total: r.u32()? },
-            2 => Self::Split { first_child: Position::decode(r)? },
-            3 => Self::Lacks,
-            4 => Self::NoReplica,
-            5 => Self::OtherIncarnation(r.u32()?),
-            _ => return Err(r.malformed()),
+        decode_rest(&mut Reader::new(reply, "reply to a feed"), |r| {
+            let has_history = r.rest().first() == Some(&HISTORY);
+            let history = has_history.then(|| r.u8().and_then(|_| History::decode(r))).transpose()?;
+            Ok((Self::get(r)?, history))
         })
     }
 }

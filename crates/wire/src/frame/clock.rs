@@ -12,9 +12,8 @@
 //!
 //! Both need level 10.
 
-use super::kind::FrameKind;
 use super::{Reader, WireError};
-use crate::frame;
+use crate::codec::{Field, Tail as _, framed};
 use core::ops::RangeInclusive;
 use ringfort_ring::NodeId;
 
@@ -50,52 +49,27 @@ pub struct ClockReply {
     pub node: NodeId,
 }
 
-impl ClockRequest {
-    /// Appends the frame.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        frame::put(out, FrameKind::ClockRequest, |out| {
-            out.extend(self.sent_us.to_le_bytes());
-            out.extend(self.node.0.as_bytes());
-        });
+framed!(ClockRequest { sent_us; ..node });
+framed!(ClockReply);
+
+impl Field<'_> for ClockReply {
+    fn put(&self, out: &mut Vec<u8>) {
+        [self.asked_us, self.wall_ms, self.agreed_ms.unwrap_or(0)].iter().for_each(|time| time.put(out));
+        self.node.put_tail(out);
     }
 
-    /// Reads the frame's body.
-    ///
-    /// # Errors
-    /// The body is malformed.
-    pub fn decode(body: &[u8]) -> Result<Self, WireError> {
-        let mut r = Reader::new(body, "request for a clock");
-        Ok(Self { sent_us: r.u64()?, node: read_node(r)? })
-    }
-}
-
-impl ClockReply {
-    /// Appends the frame.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        frame::put(out, FrameKind::ClockReply, |out| {
-            out.extend(
-                [self.asked_us, self.wall_ms, self.agreed_ms.unwrap_or(0)]
-                    .map(u64::to_le_bytes)
-                    .as_flattened(),
-            );
-            out.extend(self.node.0.as_bytes());
-        });
-    }
-
-    /// Reads the frame's body.
-    ///
-    /// # Errors
-    /// The body is malformed.
-    pub fn decode(body: &[u8]) -> Result<Self, WireError> {
-        let mut r = Reader::new(body, "reading of a clock");
+    fn get(r: &mut Reader<'_>) -> Result<Self, WireError> {
         let (asked_us, wall_ms, agreed_ms) = (r.u64()?, r.u64()?, r.u64()?);
         // No sum or difference of offsets can overflow with times up to the year 10,000.
         if wall_ms.max(agreed_ms) >> 48 != 0 {
             return Err(r.malformed());
         }
-        Ok(Self { asked_us, wall_ms, agreed_ms: (agreed_ms != 0).then_some(agreed_ms), node: read_node(r)? })
+        let agreed_ms = (agreed_ms != 0).then_some(agreed_ms);
+        Ok(Self { asked_us, wall_ms, agreed_ms, node: NodeId::get_tail(r)? })
     }
+}
 
+impl ClockReply {
     /// The offsets that `time_ms`, one of this reply's times, can have; `None` if the reply has arrived too late.
     pub fn offsets(&self, time_ms: u64, arrived_us: u64) -> Option<RangeInclusive<i64>> {
         (arrived_us.checked_sub(self.asked_us)? <= ROUND_TRIP_US_MAX)
@@ -114,10 +88,6 @@ pub fn offset_ms(time_ms: u64, monotonic_us: u64) -> i64 {
 pub fn corrected_ms(wall_ms: u64, monotonic_us: u64, offset_ms: i64) -> u64 {
     let time_ms = (monotonic_us / 1000).saturating_add_signed(offset_ms);
     if time_ms.abs_diff(wall_ms) <= ACCURATE_MS { wall_ms } else { time_ms }
-}
-
-fn read_node(r: Reader<'_>) -> Result<NodeId, WireError> {
-    str::from_utf8(r.rest()).map(|name| NodeId(name.to_owned())).map_err(|_| r.malformed())
 }
 
 #[cfg(test)]

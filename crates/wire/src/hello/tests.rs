@@ -1,4 +1,5 @@
 use super::*;
+use crate::secret::NONCE_BYTES;
 
 const NONCE_A: Nonce = [1; NONCE_BYTES];
 const NONCE_B: Nonce = [2; NONCE_BYTES];
