@@ -1,14 +1,13 @@
 //! The rows of the bitmap commands.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::SCRIPTS;
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::BitCount, "bitcount", -2, Scope::Slot)
         .flags(&["readonly"])
         .acl(&["bitmap"])
         .key(&[&["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("bitmap", "2.6.0", "Count set bits in a string")
         .complexity("O(N)")
         .history(&[("7.0.0", "Added the `BYTE|BIT` option.")])
@@ -21,7 +20,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["bitmap"])
         .key(&[&["RW", "access", "update", "variable_flags"]])
         .key_notes("This command allows both access and modification of the key")
-        .level(SCRIPTS)
+        .level(6)
         .about("bitmap", "3.2.0", "Perform arbitrary bitfield integer operations on strings")
         .complexity("O(1) for each subcommand specified")
         .arguments(
@@ -37,7 +36,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["bitmap"])
         .key(&[&["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "bitmap",
             "6.0.0",
@@ -50,7 +49,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom"])
         .acl(&["bitmap"])
         .keys_at(2, -1, 1, &[&["OW", "update"], &["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("bitmap", "2.6.0", "Perform bitwise operations between strings")
         .complexity("O(N)")
         .arguments("operation:string destkey#0 key#1*"),
@@ -58,7 +57,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly"])
         .acl(&["bitmap"])
         .key(&[&["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("bitmap", "2.8.7", "Find first bit set or clear in a string")
         .complexity("O(N)")
         .history(&[("7.0.0", "Added the `BYTE|BIT` option.")])
@@ -70,7 +69,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["bitmap"])
         .key(&[&["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("bitmap", "2.2.0", "Returns the bit value at offset in the string value stored at key")
         .complexity("O(1)")
         .arguments("key#0 offset:integer"),
@@ -78,7 +77,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom"])
         .acl(&["bitmap"])
         .key(&[&["RW", "access", "update"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("bitmap", "2.2.0", "Sets or clears the bit at offset in the string value stored at key")
         .complexity("O(1)")
         .arguments("key#0 offset:integer value:integer"),

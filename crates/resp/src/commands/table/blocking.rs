@@ -1,14 +1,13 @@
 //! The rows of the blocking pops and moves of lists and sorted sets.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::SCRIPTS;
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::BLMove, "blmove", 6, Scope::Slot)
         .flags(&["write", "denyoom", "noscript", "blocking"])
         .acl(&["list"])
         .keys_at(1, 2, 1, &[&["RW", "access", "delete"], &["RW", "insert"]])
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "list",
             "6.2.0",
@@ -24,7 +23,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "blocking", "movablekeys"])
         .acl(&["list"])
         .counted_keys(2, &[&["RW", "access", "delete"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("list", "7.0.0", "Pop elements from a list, or block until one is available")
         .complexity(
             "O(N+M) where N is the number of provided keys and M is the number of \
@@ -38,7 +37,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "noscript", "blocking"])
         .acl(&["list"])
         .keys_at(1, -2, 1, &[&["RW", "access", "delete"]])
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "list",
             "2.0.0",
@@ -52,7 +51,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "noscript", "blocking"])
         .acl(&["list"])
         .keys_at(1, -2, 1, &[&["RW", "access", "delete"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("list", "2.0.0", "Remove and get the last element in a list, or block until one is available")
         .complexity("O(N) where N is the number of provided keys.")
         .history(&[("6.0.0", "`timeout` is interpreted as a double instead of an integer.")])
@@ -61,7 +60,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom", "noscript", "blocking"])
         .acl(&["list"])
         .keys_at(1, 2, 1, &[&["RW", "access", "delete"], &["RW", "insert"]])
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "list",
             "2.2.0",
@@ -76,7 +75,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "blocking", "movablekeys"])
         .acl(&["sortedset"])
         .counted_keys(2, &[&["RW", "access", "delete"]])
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "sorted-set",
             "7.0.0",
@@ -96,7 +95,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "noscript", "blocking", "fast"])
         .acl(&["sortedset"])
         .keys_at(1, -2, 1, &[&["RW", "access", "delete"]])
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "sorted-set",
             "5.0.0",
@@ -110,7 +109,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "noscript", "blocking", "fast"])
         .acl(&["sortedset"])
         .keys_at(1, -2, 1, &[&["RW", "access", "delete"]])
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "sorted-set",
             "5.0.0",

@@ -1,7 +1,6 @@
 //! The rows of the commands that manage a connection.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::NEWER_ACL_NAMES;
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::Auth, "auth", -2, Scope::Connection)
@@ -33,7 +32,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .arguments("mode:oneof(yes=YES no=NO)"),
             // The command is answered at every level, but older processes cannot read a user's rule that names it.
             row(Command::Client, "client|capa", -3, Scope::Connection)
-                .level(NEWER_ACL_NAMES)
+                .level(8)
                 .flags(&["noscript", "loading", "stale"])
                 .acl(&["connection"])
                 .about("connection", "8.0.0", "Declare the client's capabilities")

@@ -1,14 +1,13 @@
 //! The rows of the commands for expiring hash fields.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::SCRIPTS;
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::HExpire, "hexpire", -6, Scope::Slot)
         .flags(&["write", "fast"])
         .acl(&["hash"])
         .key(&[&["RW", "update"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("hash", "7.4.0", "Let fields expire in so many seconds")
         .complexity("O(N) for N fields")
         .arguments(
@@ -19,7 +18,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["hash"])
         .key(&[&["RW", "update"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("hash", "7.4.0", "Let fields expire at a Unix time in seconds")
         .complexity("O(N) for N fields")
         .arguments(
@@ -30,7 +29,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["hash"])
         .key(&[&["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("hash", "7.4.0", "Tell when fields expire, as Unix time in seconds")
         .complexity("O(N) for N fields")
         .arguments("key#0 fields:block=FIELDS(numfields:integer field:string*)"),
@@ -38,7 +37,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["hash"])
         .key(&[&["RW", "access", "delete"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("hash", "8.0.0", "Get fields and delete them")
         .complexity("O(N) for N fields")
         .arguments("key#0 fields:block=FIELDS(numfields:integer field:string*)"),
@@ -46,7 +45,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["hash"])
         .key(&[&["RW", "access", "update"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("hash", "8.0.0", "Get fields and change their expiry")
         .complexity("O(N) for N fields")
         .arguments(
@@ -58,7 +57,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["hash"])
         .key(&[&["RW", "update"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("hash", "7.4.0", "Take the expiry off fields")
         .complexity("O(N) for N fields")
         .arguments("key#0 fields:block=FIELDS(numfields:integer field:string*)"),
@@ -66,7 +65,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["hash"])
         .key(&[&["RW", "update"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("hash", "7.4.0", "Let fields expire in so many milliseconds")
         .complexity("O(N) for N fields")
         .arguments(
@@ -77,7 +76,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["hash"])
         .key(&[&["RW", "update"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("hash", "7.4.0", "Let fields expire at a Unix time in milliseconds")
         .complexity("O(N) for N fields")
         .arguments(
@@ -88,7 +87,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["hash"])
         .key(&[&["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("hash", "7.4.0", "Tell when fields expire, as Unix time in milliseconds")
         .complexity("O(N) for N fields")
         .arguments("key#0 fields:block=FIELDS(numfields:integer field:string*)"),
@@ -96,7 +95,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["hash"])
         .key(&[&["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("hash", "7.4.0", "Tell the milliseconds that fields have left")
         .complexity("O(N) for N fields")
         .arguments("key#0 fields:block=FIELDS(numfields:integer field:string*)"),
@@ -104,7 +103,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom", "fast"])
         .acl(&["hash"])
         .key(&[&["RW", "update"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("hash", "8.0.0", "Set fields and their expiry")
         .complexity("O(N) for N fields")
         .arguments(
@@ -118,7 +117,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["hash"])
         .key(&[&["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("hash", "7.4.0", "Tell the seconds that fields have left")
         .complexity("O(N) for N fields")
         .arguments("key#0 fields:block=FIELDS(numfields:integer field:string*)"),

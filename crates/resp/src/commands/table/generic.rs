@@ -1,10 +1,7 @@
 //! The rows of the commands that work on keys of any type.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::{
-    commands::spec::HiddenKeys,
-    level::{LISTS, TRANSACTIONS},
-};
+use crate::commands::spec::HiddenKeys;
 
 const SORT_PATTERNS: HiddenKeys = HiddenKeys {
     notes: "For the optional BY/GET keyword. It is marked 'unknown' because the key names derive from the \
@@ -47,7 +44,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["keyspace"])
         .tips(&["nondeterministic_output"])
         .key(&[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about("generic", "2.6.0", "Return a serialized version of the value stored at the specified key.")
         .complexity(
             "O(1) to access the key and additional O(N*M) to serialize it, where N is \
@@ -106,7 +103,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["keyspace"])
         .key(&[&["RW", "access", "update"]])
-        .level(TRANSACTIONS)
+        .level(5)
         .about("generic", "1.0.0", "Move a key to another database")
         .complexity("O(1)")
         .arguments("key#0 db:integer"),
@@ -227,7 +224,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom"])
         .acl(&["keyspace", "dangerous"])
         .key(&[&["OW", "update"]])
-        .level(LISTS)
+        .level(4)
         .about(
             "generic",
             "2.6.0",
@@ -272,7 +269,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["set", "sortedset", "list", "dangerous"])
         .key(&[&["RO", "access"]])
         .hidden_keys(&[SORT_PATTERNS, SORT_TARGET])
-        .level(LISTS)
+        .level(4)
         .about("generic", "1.0.0", "Sort the elements in a list, set or sorted set")
         .complexity(
             "O(N+M*log(M)) where N is the number of elements in the list or set to \
@@ -289,7 +286,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["set", "sortedset", "list", "dangerous"])
         .key(&[&["RO", "access"]])
         .hidden_keys(&[SORT_PATTERNS])
-        .level(LISTS)
+        .level(4)
         .about(
             "generic",
             "7.0.0",

@@ -2,14 +2,13 @@
 
 use super::{Command, CommandSpec, Scope, row};
 use crate::commands::keyword::Keyword;
-use crate::level::SCRIPTS;
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::GeoAdd, "geoadd", -5, Scope::Slot)
         .flags(&["write", "denyoom"])
         .acl(&["geo"])
         .key(&[&["RW", "update"]])
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "geo",
             "3.2.0",
@@ -30,7 +29,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly"])
         .acl(&["geo"])
         .key(&[&["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("geo", "3.2.0", "Returns the distance between two members of a geospatial index")
         .complexity("O(log(N))")
         .arguments("key#0 member1:string member2:string unit:oneof?(m=M km=KM ft=FT mi=MI)"),
@@ -38,7 +37,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly"])
         .acl(&["geo"])
         .key(&[&["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("geo", "3.2.0", "Returns members of a geospatial index as standard geohash strings")
         .complexity(
             "O(log(N)) for each member requested, where N is the number of elements in \
@@ -49,7 +48,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly"])
         .acl(&["geo"])
         .key(&[&["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("geo", "3.2.0", "Returns longitude and latitude of members of a geospatial index")
         .complexity("O(N) where N is the number of members requested.")
         .arguments("key#0 member:string*"),
@@ -58,7 +57,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["geo"])
         .key(&[&["RO", "access"]])
         .keyword(Keyword::Store { from: 6 })
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "geo",
             "3.2.0",
@@ -85,7 +84,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly"])
         .acl(&["geo"])
         .key(&[&["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("geo", "3.2.10", "A read-only variant for GEORADIUS")
         .complexity(
             "O(N+log(M)) where N is the number of elements inside the bounding box of \
@@ -105,7 +104,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["geo"])
         .key(&[&["RO", "access"]])
         .keyword(Keyword::Store { from: 5 })
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "geo",
             "3.2.0",
@@ -133,7 +132,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly"])
         .acl(&["geo"])
         .key(&[&["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("geo", "3.2.10", "A read-only variant for GEORADIUSBYMEMBER")
         .complexity(
             "O(N+log(M)) where N is the number of elements inside the bounding box of \
@@ -150,7 +149,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly"])
         .acl(&["geo"])
         .key(&[&["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "geo",
             "6.2.0",
@@ -176,7 +175,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom"])
         .acl(&["geo"])
         .keys_at(1, 2, 1, &[&["OW", "update"], &["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "geo",
             "6.2.0",

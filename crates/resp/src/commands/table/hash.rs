@@ -1,14 +1,13 @@
 //! The rows of the hash commands.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::COLLECTIONS;
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::HDel, "hdel", -3, Scope::Slot)
         .flags(&["write", "fast"])
         .acl(&["hash"])
         .key(&[&["RW", "delete"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("hash", "2.0.0", "Delete one or more hash fields")
         .complexity("O(N) where N is the number of fields to be removed.")
         .history(&[("2.4.0", "Accepts multiple `field` arguments.")])
@@ -17,7 +16,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["hash"])
         .key(&[&["RO"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("hash", "2.0.0", "Determine if a hash field exists")
         .complexity("O(1)")
         .arguments("key#0 field:string"),
@@ -25,7 +24,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["hash"])
         .key(&[&["RO", "access"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("hash", "2.0.0", "Get the value of a hash field")
         .complexity("O(1)")
         .arguments("key#0 field:string"),
@@ -34,7 +33,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["hash"])
         .tips(&["nondeterministic_output_order"])
         .key(&[&["RO", "access"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("hash", "2.0.0", "Get all the fields and values in a hash")
         .complexity("O(N) where N is the size of the hash.")
         .arguments("key#0"),
@@ -42,7 +41,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom", "fast"])
         .acl(&["hash"])
         .key(&[&["RW", "access", "update"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("hash", "2.0.0", "Increment the integer value of a hash field by the given number")
         .complexity("O(1)")
         .arguments("key#0 field:string increment:integer"),
@@ -50,7 +49,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom", "fast"])
         .acl(&["hash"])
         .key(&[&["RW", "access", "update"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("hash", "2.6.0", "Increment the float value of a hash field by the given amount")
         .complexity("O(1)")
         .arguments("key#0 field:string increment:double"),
@@ -59,7 +58,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["hash"])
         .tips(&["nondeterministic_output_order"])
         .key(&[&["RO", "access"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("hash", "2.0.0", "Get all the fields in a hash")
         .complexity("O(N) where N is the size of the hash.")
         .arguments("key#0"),
@@ -67,7 +66,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["hash"])
         .key(&[&["RO"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("hash", "2.0.0", "Get the number of fields in a hash")
         .complexity("O(1)")
         .arguments("key#0"),
@@ -75,7 +74,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["hash"])
         .key(&[&["RO", "access"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("hash", "2.0.0", "Get the values of all the given hash fields")
         .complexity("O(N) where N is the number of fields being requested.")
         .arguments("key#0 field:string*"),
@@ -83,7 +82,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom", "fast"])
         .acl(&["hash"])
         .key(&[&["RW", "update"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("hash", "2.0.0", "Set multiple hash fields to multiple values")
         .complexity("O(N) where N is the number of fields being set.")
         .deprecated("4.0.0", "`HSET` with multiple field-value pairs")
@@ -93,7 +92,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["hash"])
         .tips(&["nondeterministic_output"])
         .key(&[&["RO", "access"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("hash", "6.2.0", "Get one or multiple random fields from a hash")
         .complexity("O(N) where N is the number of fields returned")
         .arguments("key#0 options:block?(count:integer withvalues=WITHVALUES?)"),
@@ -102,7 +101,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["hash"])
         .tips(&["nondeterministic_output"])
         .key(&[&["RO", "access"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("hash", "2.8.0", "Incrementally iterate hash fields and associated values")
         .complexity(
             "O(1) for every call. O(N) for a complete iteration, including enough \
@@ -116,7 +115,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom", "fast"])
         .acl(&["hash"])
         .key(&[&["RW", "update"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("hash", "2.0.0", "Set the string value of a hash field")
         .complexity(
             "O(1) for each field/value pair added, so O(N) to add N field/value pairs \
@@ -128,7 +127,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom", "fast"])
         .acl(&["hash"])
         .key(&[&["RW", "insert"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("hash", "2.0.0", "Set the value of a hash field, only if the field does not exist")
         .complexity("O(1)")
         .arguments("key#0 field:string value:string"),
@@ -136,7 +135,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["hash"])
         .key(&[&["RO"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("hash", "3.2.0", "Get the length of the value of a hash field")
         .complexity("O(1)")
         .arguments("key#0 field:string"),
@@ -145,7 +144,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["hash"])
         .tips(&["nondeterministic_output_order"])
         .key(&[&["RO", "access"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("hash", "2.0.0", "Get all the values in a hash")
         .complexity("O(N) where N is the size of the hash.")
         .arguments("key#0"),

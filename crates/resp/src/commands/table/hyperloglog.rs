@@ -1,14 +1,13 @@
 //! The rows of the HyperLogLog commands.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::SCRIPTS;
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::PfAdd, "pfadd", -2, Scope::Slot)
         .flags(&["write", "denyoom", "fast"])
         .acl(&["hyperloglog"])
         .key(&[&["RW", "insert"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("hyperloglog", "2.8.9", "Adds the specified elements to the specified HyperLogLog.")
         .complexity("O(1) to add every element.")
         .arguments("key#0 element:string?*"),
@@ -20,7 +19,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
             "RW because it may change the internal representation of the key, and \
              propagate to replicas",
         )
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "hyperloglog",
             "2.8.9",
@@ -37,7 +36,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom"])
         .acl(&["hyperloglog"])
         .keys_at(1, -1, 1, &[&["RW", "access", "insert"], &["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("hyperloglog", "2.8.9", "Merge N different HyperLogLogs into a single one.")
         .complexity("O(N) to merge N HyperLogLogs, but with high constant times.")
         .arguments("destkey#0 sourcekey#1*"),

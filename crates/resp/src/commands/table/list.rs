@@ -1,14 +1,13 @@
 //! The rows of the list commands that do not block.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::LISTS;
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::LIndex, "lindex", 3, Scope::Slot)
         .flags(&["readonly"])
         .acl(&["list"])
         .key(&[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about("list", "1.0.0", "Get an element from a list by its index")
         .complexity(
             "O(N) where N is the number of elements to traverse to get to the element \
@@ -20,7 +19,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom"])
         .acl(&["list"])
         .key(&[&["RW", "insert"]])
-        .level(LISTS)
+        .level(4)
         .about("list", "2.2.0", "Insert an element before or after another element in a list")
         .complexity(
             "O(N) where N is the number of elements to traverse before seeing the value \
@@ -33,7 +32,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["list"])
         .key(&[&["RO"]])
-        .level(LISTS)
+        .level(4)
         .about("list", "1.0.0", "Get the length of a list")
         .complexity("O(1)")
         .arguments("key#0"),
@@ -41,7 +40,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom"])
         .acl(&["list"])
         .keys_at(1, 2, 1, &[&["RW", "access", "delete"], &["RW", "insert"]])
-        .level(LISTS)
+        .level(4)
         .about("list", "6.2.0", "Pop an element from a list, push it to another list and return it")
         .complexity("O(1)")
         .arguments(
@@ -52,7 +51,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "movablekeys"])
         .acl(&["list"])
         .counted_keys(1, &[&["RW", "access", "delete"]])
-        .level(LISTS)
+        .level(4)
         .about("list", "7.0.0", "Pop elements from a list")
         .complexity(
             "O(N+M) where N is the number of provided keys and M is the number of \
@@ -66,7 +65,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["list"])
         .key(&[&["RW", "access", "delete"]])
-        .level(LISTS)
+        .level(4)
         .about("list", "1.0.0", "Remove and get the first elements in a list")
         .complexity("O(N) where N is the number of elements returned")
         .history(&[("6.2.0", "Added the `count` argument.")])
@@ -75,7 +74,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly"])
         .acl(&["list"])
         .key(&[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about("list", "6.0.6", "Return the index of matching elements on a list")
         .complexity(
             "O(N) where N is the number of elements in the list, for the average case. \
@@ -90,7 +89,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom", "fast"])
         .acl(&["list"])
         .key(&[&["RW", "insert"]])
-        .level(LISTS)
+        .level(4)
         .about("list", "1.0.0", "Prepend one or multiple elements to a list")
         .complexity(
             "O(1) for each element added, so O(N) to add N elements when the command is \
@@ -102,7 +101,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom", "fast"])
         .acl(&["list"])
         .key(&[&["RW", "insert"]])
-        .level(LISTS)
+        .level(4)
         .about("list", "2.2.0", "Prepend an element to a list, only if the list exists")
         .complexity(
             "O(1) for each element added, so O(N) to add N elements when the command is \
@@ -114,7 +113,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly"])
         .acl(&["list"])
         .key(&[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about("list", "1.0.0", "Get a range of elements from a list")
         .complexity(
             "O(S+N) where S is the distance of start offset from HEAD for small lists, \
@@ -126,7 +125,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write"])
         .acl(&["list"])
         .key(&[&["RW", "delete"]])
-        .level(LISTS)
+        .level(4)
         .about("list", "1.0.0", "Remove elements from a list")
         .complexity(
             "O(N+M) where N is the length of the list and M is the number of elements \
@@ -137,7 +136,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom"])
         .acl(&["list"])
         .key(&[&["RW", "update"]])
-        .level(LISTS)
+        .level(4)
         .about("list", "1.0.0", "Set the value of an element in a list by its index")
         .complexity(
             "O(N) where N is the length of the list. Setting either the first or the \
@@ -148,7 +147,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write"])
         .acl(&["list"])
         .key(&[&["RW", "delete"]])
-        .level(LISTS)
+        .level(4)
         .about("list", "1.0.0", "Trim a list to the specified range")
         .complexity("O(N) where N is the number of elements to be removed by the operation.")
         .arguments("key#0 start:integer stop:integer"),
@@ -156,7 +155,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["list"])
         .key(&[&["RW", "access", "delete"]])
-        .level(LISTS)
+        .level(4)
         .about("list", "1.0.0", "Remove and get the last elements in a list")
         .complexity("O(N) where N is the number of elements returned")
         .history(&[("6.2.0", "Added the `count` argument.")])
@@ -165,7 +164,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom"])
         .acl(&["list"])
         .keys_at(1, 2, 1, &[&["RW", "access", "delete"], &["RW", "insert"]])
-        .level(LISTS)
+        .level(4)
         .about(
             "list",
             "1.2.0",
@@ -179,7 +178,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom", "fast"])
         .acl(&["list"])
         .key(&[&["RW", "insert"]])
-        .level(LISTS)
+        .level(4)
         .about("list", "1.0.0", "Append one or multiple elements to a list")
         .complexity(
             "O(1) for each element added, so O(N) to add N elements when the command is \
@@ -191,7 +190,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom", "fast"])
         .acl(&["list"])
         .key(&[&["RW", "insert"]])
-        .level(LISTS)
+        .level(4)
         .about("list", "2.2.0", "Append an element to a list, only if the list exists")
         .complexity(
             "O(1) for each element added, so O(N) to add N elements when the command is \

@@ -28,10 +28,6 @@ mod transactions;
 
 use super::spec::row;
 use super::{Command, CommandSpec, Scope, padded};
-use crate::level::{
-    DISTRIBUTED, IMPORT_PLACES, IMPORTS, LONG_HOLDS, MESSAGE_GAPS, MESSAGE_ORDER, ONE_MOMENT, SCRIPT_TIME,
-    SCRIPTS, SORT_PATTERNS, SPLITS, TRANSACTIONS,
-};
 
 const GROUPS: &[&[CommandSpec]] = &[
     bitmap::ROWS,
@@ -59,55 +55,49 @@ const GROUPS: &[&[CommandSpec]] = &[
 /// Internal commands, which a partition executes on behalf of a session or its leader. `lookup` does not find them, so
 /// clients cannot call them.
 pub(super) static INTERNAL: [CommandSpec; 37] = [
-    row(Command::PutBack, "lpush", -4, Scope::Slot).flags(&["write"]).level(SCRIPTS),
+    row(Command::PutBack, "lpush", -4, Scope::Slot).flags(&["write"]).level(6),
     row(Command::SlotCount, "cluster|countkeysinslot", 3, Scope::Slot).flags(&["stale"]),
     row(Command::SlotKeys, "cluster|getkeysinslot", 4, Scope::Slot).flags(&["stale"]),
-    row(Command::Keyspace, "info", 1, Scope::AllPartitions).flags(&["stale"]).level(TRANSACTIONS),
-    row(Command::ScriptKeep, "script|load", 3, Scope::AllPartitions).flags(&["write"]).level(SCRIPTS),
-    row(Command::ScriptCount, "script|exists", -1, Scope::AllPartitions).level(SCRIPTS),
-    row(Command::ScriptBody, "script|exists", 2, Scope::AllPartitions).level(SCRIPTS),
-    row(Command::ScriptFlush, "script|flush", 1, Scope::AllPartitions).flags(&["write"]).level(SCRIPTS),
-    row(Command::ScriptKill, "script|kill", 2, Scope::AllPartitions).level(SCRIPTS),
-    row(Command::ScriptBudget, "script", 3, Scope::AllPartitions).flags(&["write"]).level(SCRIPTS),
-    row(Command::ScriptTime, "script", 2, Scope::AllPartitions).flags(&["write"]).level(SCRIPT_TIME),
-    row(Command::NextStamps, "script", 2, Scope::AllPartitions).level(MESSAGE_ORDER),
-    row(Command::UseStamps, "script", 2, Scope::AllPartitions).flags(&["write"]).level(MESSAGE_ORDER),
-    row(Command::ConfirmStamps, "script", 2, Scope::AllPartitions).flags(&["write"]).level(MESSAGE_GAPS),
-    row(Command::FunctionKeep, "function|load", 2, Scope::AllPartitions).flags(&["write"]).level(SCRIPTS),
-    row(Command::FunctionStats, "function|stats", 1, Scope::AllPartitions).level(SCRIPTS),
-    row(Command::Follow, "ringfort|import", 3, Scope::AllPartitions).flags(&["write"]).level(IMPORTS),
-    row(Command::Seal, "ringfort", 2, Scope::AllPartitions).flags(&["write"]).level(SPLITS),
-    row(Command::Unseal, "ringfort", 2, Scope::AllPartitions).flags(&["write"]).level(SPLITS),
+    row(Command::Keyspace, "info", 1, Scope::AllPartitions).flags(&["stale"]).level(5),
+    row(Command::ScriptKeep, "script|load", 3, Scope::AllPartitions).flags(&["write"]).level(6),
+    row(Command::ScriptCount, "script|exists", -1, Scope::AllPartitions).level(6),
+    row(Command::ScriptBody, "script|exists", 2, Scope::AllPartitions).level(6),
+    row(Command::ScriptFlush, "script|flush", 1, Scope::AllPartitions).flags(&["write"]).level(6),
+    row(Command::ScriptKill, "script|kill", 2, Scope::AllPartitions).level(6),
+    row(Command::ScriptBudget, "script", 3, Scope::AllPartitions).flags(&["write"]).level(6),
+    row(Command::ScriptTime, "script", 2, Scope::AllPartitions).flags(&["write"]).level(7),
+    row(Command::NextStamps, "script", 2, Scope::AllPartitions).level(9),
+    row(Command::UseStamps, "script", 2, Scope::AllPartitions).flags(&["write"]).level(9),
+    row(Command::ConfirmStamps, "script", 2, Scope::AllPartitions).flags(&["write"]).level(10),
+    row(Command::FunctionKeep, "function|load", 2, Scope::AllPartitions).flags(&["write"]).level(6),
+    row(Command::FunctionStats, "function|stats", 1, Scope::AllPartitions).level(6),
+    row(Command::Follow, "ringfort|import", 3, Scope::AllPartitions).flags(&["write"]).level(7),
+    row(Command::Seal, "ringfort", 2, Scope::AllPartitions).flags(&["write"]).level(8),
+    row(Command::Unseal, "ringfort", 2, Scope::AllPartitions).flags(&["write"]).level(8),
     row(Command::ImportPlace, "ringfort|import", -4, Scope::Slot)
         .flags(&["write"])
         .keys_at(3, 3, 1, &[&["RW", "update"]])
-        .level(IMPORT_PLACES),
-    row(Command::Hold, "exec", 1, Scope::Slot).flags(&["write"]).level(DISTRIBUTED),
-    row(Command::Try, "exec", 1, Scope::Slot).level(DISTRIBUTED),
-    row(Command::Commit, "exec", 1, Scope::Slot).flags(&["write"]).level(DISTRIBUTED),
-    row(Command::Run, "exec", 1, Scope::Slot).flags(&["write"]).level(DISTRIBUTED),
-    row(Command::Release, "exec", 1, Scope::Slot).flags(&["write"]).level(DISTRIBUTED),
-    row(Command::Resolve, "exec", 1, Scope::Slot).flags(&["write"]).level(DISTRIBUTED),
-    row(Command::Forget, "exec", 1, Scope::Slot).flags(&["write"]).level(DISTRIBUTED),
-    row(Command::KeepAlive, "exec", 1, Scope::Slot).level(DISTRIBUTED),
-    row(Command::Renew, "exec", 1, Scope::Slot).flags(&["write"]).level(LONG_HOLDS),
-    row(Command::Announce, "exec", 1, Scope::Slot).level(LONG_HOLDS),
-    row(Command::ExpireDue, "exec", 3, Scope::Slot)
-        .flags(&["write"])
-        .key(&[&["RW", "delete"]])
-        .level(ONE_MOMENT),
-    row(Command::Export, "exec", 2, Scope::Slot).key(&[&["RO", "access"]]).level(DISTRIBUTED),
-    row(Command::Unchanged, "exists", 3, Scope::Slot).key(&[&["RO"]]).level(crate::level::ONE_ORDER),
-    row(Command::WithGuests, "exec", -2, Scope::Slot).level(DISTRIBUTED),
-    row(Command::SortElements, "sort", -4, Scope::Slot).key(&[&["RO", "access"]]).level(SORT_PATTERNS),
+        .level(8),
+    row(Command::Hold, "exec", 1, Scope::Slot).flags(&["write"]).level(7),
+    row(Command::Try, "exec", 1, Scope::Slot).level(7),
+    row(Command::Commit, "exec", 1, Scope::Slot).flags(&["write"]).level(7),
+    row(Command::Run, "exec", 1, Scope::Slot).flags(&["write"]).level(7),
+    row(Command::Release, "exec", 1, Scope::Slot).flags(&["write"]).level(7),
+    row(Command::Resolve, "exec", 1, Scope::Slot).flags(&["write"]).level(7),
+    row(Command::Forget, "exec", 1, Scope::Slot).flags(&["write"]).level(7),
+    row(Command::KeepAlive, "exec", 1, Scope::Slot).level(7),
+    row(Command::Renew, "exec", 1, Scope::Slot).flags(&["write"]).level(8),
+    row(Command::Announce, "exec", 1, Scope::Slot).level(8),
+    row(Command::ExpireDue, "exec", 3, Scope::Slot).flags(&["write"]).key(&[&["RW", "delete"]]).level(8),
+    row(Command::Export, "exec", 2, Scope::Slot).key(&[&["RO", "access"]]).level(7),
+    row(Command::Unchanged, "exists", 3, Scope::Slot).key(&[&["RO"]]).level(10),
+    row(Command::WithGuests, "exec", -2, Scope::Slot).level(7),
+    row(Command::SortElements, "sort", -4, Scope::Slot).key(&[&["RO", "access"]]).level(8),
     row(Command::SortStore, "sort", 3, Scope::Slot)
         .flags(&["write", "denyoom"])
         .key(&[&["OW", "update"]])
-        .level(SORT_PATTERNS),
-    row(Command::Put, "exec", 3, Scope::Slot)
-        .flags(&["write", "denyoom"])
-        .key(&[&["OW", "update"]])
-        .level(DISTRIBUTED),
+        .level(8),
+    row(Command::Put, "exec", 3, Scope::Slot).flags(&["write", "denyoom"]).key(&[&["OW", "update"]]).level(7),
 ];
 
 const LEN: usize = {

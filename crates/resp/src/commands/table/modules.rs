@@ -4,7 +4,6 @@
 //! the rights `%R~` and `%W~` depend on that.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::JSON_AND_BLOOM;
 
 type Flags = &'static [&'static str];
 
@@ -18,12 +17,12 @@ const READ_KEY: &[Flags; 1] = &[&["RO", "access"]];
 const WRITTEN_DOCUMENT: &[Flags; 1] = &[&["RW", "access", "update"]];
 
 const fn json(command: Command, name: &'static str, arity: i16, flags: Flags) -> CommandSpec {
-    let spec = row(command, name, arity, Scope::Slot).flags(flags).acl(&["json"]).level(JSON_AND_BLOOM);
+    let spec = row(command, name, arity, Scope::Slot).flags(flags).acl(&["json"]).level(9);
     spec.key(if spec.is_write { WRITTEN_DOCUMENT } else { READ_KEY })
 }
 
 const fn bloom(command: Command, name: &'static str, arity: i16, flags: Flags) -> CommandSpec {
-    let spec = row(command, name, arity, Scope::Slot).flags(flags).acl(&["bloom"]).level(JSON_AND_BLOOM);
+    let spec = row(command, name, arity, Scope::Slot).flags(flags).acl(&["bloom"]).level(9);
     spec.key(if spec.is_write { &[&["RW", "update"]] } else { READ_KEY })
 }
 
@@ -90,13 +89,13 @@ pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::JsonDebug, "json.debug", -2, Scope::Slot)
         .flags(READ)
         .acl(&["json"])
-        .level(JSON_AND_BLOOM)
+        .level(9)
         .about("json", "1.0.0", "A container for commands that inspect documents")
         .subcommands(&[
             row(Command::JsonDebug, "json.debug|help", 2, Scope::Connection)
                 .flags(READ)
                 .acl(&["json"])
-                .level(JSON_AND_BLOOM)
+                .level(9)
                 .about("json", "1.0.0", "Show helpful text about the different subcommands"),
             json(Command::JsonDebug, "json.debug|memory", -3, READ)
                 .keys_at(2, 2, 1, READ_KEY)
@@ -118,7 +117,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::JsonMGet, "json.mget", -3, Scope::Split)
         .flags(READ)
         .acl(&["json"])
-        .level(JSON_AND_BLOOM)
+        .level(9)
         .keys_at(1, -2, 1, READ_KEY)
         .about("json", "1.0.0", "Get the values at a path from several documents")
         .arguments("key#0* path:string"),

@@ -1,7 +1,6 @@
 //! The rows of the server management commands.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::{SERVER_COMMANDS, TRANSACTIONS, USERS};
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::Acl, "acl", -2, Scope::Connection)
@@ -10,19 +9,19 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .subcommands(&[
             row(Command::Acl, "acl|cat", -2, Scope::Connection)
                 .flags(&["noscript", "loading", "stale"])
-                .level(USERS)
+                .level(7)
                 .about("server", "6.0.0", "List the ACL categories or the commands inside a category")
                 .complexity("O(1) since the categories and commands are a fixed set.")
                 .arguments("categoryname:string?"),
             row(Command::Acl, "acl|deluser", -3, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
-                .level(USERS)
+                .level(7)
                 .about("server", "6.0.0", "Remove the specified ACL users and the associated rules")
                 .complexity("O(1) amortized time considering the typical user.")
                 .arguments("username:string*"),
             row(Command::Acl, "acl|dryrun", -4, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
-                .level(USERS)
+                .level(7)
                 .about(
                     "server",
                     "7.0.0",
@@ -33,13 +32,13 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .arguments("username:string command:string arg:string?*"),
             row(Command::Acl, "acl|genpass", -2, Scope::Connection)
                 .flags(&["noscript", "loading", "stale"])
-                .level(USERS)
+                .level(7)
                 .about("server", "6.0.0", "Generate a pseudorandom secure password to use for ACL users")
                 .complexity("O(1)")
                 .arguments("bits:integer?"),
             row(Command::Acl, "acl|getuser", 3, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
-                .level(USERS)
+                .level(7)
                 .about("server", "6.0.0", "Get the rules for a specific ACL user")
                 .complexity(
                     "O(N). Where N is the number of password, command and pattern rules that \
@@ -60,28 +59,28 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .complexity("O(1)"),
             row(Command::Acl, "acl|list", 2, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
-                .level(USERS)
+                .level(7)
                 .about("server", "6.0.0", "List the current ACL rules in ACL config file format")
                 .complexity("O(N). Where N is the number of configured users."),
             row(Command::Acl, "acl|load", 2, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
-                .level(USERS)
+                .level(7)
                 .about("server", "6.0.0", "Reload the ACLs from the configured ACL file")
                 .complexity("O(N). Where N is the number of configured users."),
             row(Command::Acl, "acl|log", -2, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
-                .level(USERS)
+                .level(7)
                 .about("server", "6.0.0", "List latest events denied because of ACLs in place")
                 .complexity("O(N) with N being the number of entries shown.")
                 .arguments("operation:oneof?(count:integer reset=RESET)"),
             row(Command::Acl, "acl|save", 2, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
-                .level(USERS)
+                .level(7)
                 .about("server", "6.0.0", "Save the current ACL rules in the configured ACL file")
                 .complexity("O(N). Where N is the number of configured users."),
             row(Command::Acl, "acl|setuser", -3, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
-                .level(USERS)
+                .level(7)
                 .about("server", "6.0.0", "Modify or create the rules for a specific ACL user")
                 .complexity("O(N). Where N is the number of rules provided.")
                 .history(&[
@@ -315,7 +314,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .subcommands(&[
             row(Command::Memory, "memory|doctor", 2, Scope::Connection)
                 .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
-                .level(SERVER_COMMANDS)
+                .level(7)
                 .about("server", "4.0.0", "Outputs memory problems report")
                 .complexity("O(1)"),
             row(Command::Memory, "memory|help", 2, Scope::Connection)
@@ -324,17 +323,17 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .complexity("O(1)"),
             row(Command::Memory, "memory|malloc-stats", 2, Scope::Connection)
                 .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
-                .level(SERVER_COMMANDS)
+                .level(7)
                 .about("server", "4.0.0", "Show allocator internal stats")
                 .complexity("Depends on how much memory is allocated, could be slow"),
             row(Command::Memory, "memory|purge", 2, Scope::Connection)
                 .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
-                .level(SERVER_COMMANDS)
+                .level(7)
                 .about("server", "4.0.0", "Ask the allocator to release memory")
                 .complexity("Depends on how much memory is allocated, could be slow"),
             row(Command::Memory, "memory|stats", 2, Scope::Connection)
                 .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
-                .level(SERVER_COMMANDS)
+                .level(7)
                 .about("server", "4.0.0", "Show memory usage details")
                 .complexity("O(1)"),
             row(Command::Memory, "memory|usage", -3, Scope::Slot)
@@ -345,19 +344,19 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .arguments("key#0 count:integer=SAMPLES?"),
         ]),
     row(Command::Module, "module", -2, Scope::Connection)
-        .level(SERVER_COMMANDS)
+        .level(7)
         .about("server", "4.0.0", "A container for module commands")
         .complexity("Depends on subcommand.")
         .subcommands(&[
             row(Command::Module, "module|help", 2, Scope::Connection)
                 .flags(&["loading", "stale"])
-                .level(SERVER_COMMANDS)
+                .level(7)
                 .about("server", "5.0.0", "Show helpful text about the different subcommands")
                 .complexity("O(1)"),
             row(Command::Module, "module|list", 2, Scope::Connection)
                 .flags(&["admin", "noscript"])
                 .tips(&["nondeterministic_output_order"])
-                .level(SERVER_COMMANDS)
+                .level(7)
                 .about("server", "4.0.0", "List all modules loaded by the server")
                 .complexity("O(N) where N is the number of loaded modules."),
         ]),
@@ -387,7 +386,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .complexity("O(N) in the background where N is the bytes held"),
             row(Command::Ringfort, "ringfort|disconnect", 3, Scope::Connection)
                 .flags(&["admin", "noscript", "stale"])
-                .level(crate::level::CLUSTER_QUERIES)
+                .level(9)
                 .about("server", "0.5.0", "Close the connections of a user on all nodes and proxies")
                 .complexity("O(N) where N is the number of connections")
                 .arguments("username:string"),
@@ -398,7 +397,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .arguments("node:string"),
             row(Command::Ringfort, "ringfort|events", -2, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
-                .level(crate::level::EVENTS)
+                .level(9)
                 .about("server", "0.5.0", "Get the events that this process keeps as JSON")
                 .complexity("O(N) where N is the number of events")
                 .arguments("since-ms:integer?"),
@@ -458,7 +457,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .arguments("count:integer?"),
             row(Command::Ringfort, "ringfort|top", 2, Scope::Connection)
                 .flags(&["admin", "noscript", "stale"])
-                .level(crate::level::CLUSTER_QUERIES)
+                .level(9)
                 .about("server", "0.5.0", "Get the busiest keys and clients of the whole cluster as JSON")
                 .complexity("O(N) where N is the number of connections"),
             row(Command::Ringfort, "ringfort|transfer", 4, Scope::Connection)
@@ -521,7 +520,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::SwapDb, "swapdb", 3, Scope::AllPartitions)
         .flags(&["write", "fast"])
         .acl(&["keyspace", "dangerous"])
-        .level(TRANSACTIONS)
+        .level(5)
         .about("server", "4.0.0", "Swaps two Redis databases")
         .complexity(
             "O(N) where N is the count of clients watching or blocking on keys from \

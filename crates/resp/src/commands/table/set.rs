@@ -1,14 +1,13 @@
 //! The rows of the set commands.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::COLLECTIONS;
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::SAdd, "sadd", -3, Scope::Slot)
         .flags(&["write", "denyoom", "fast"])
         .acl(&["set"])
         .key(&[&["RW", "insert"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("set", "1.0.0", "Add one or more members to a set")
         .complexity(
             "O(1) for each element added, so O(N) to add N elements when the command is \
@@ -20,7 +19,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["set"])
         .key(&[&["RO"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("set", "1.0.0", "Get the number of members in a set")
         .complexity("O(1)")
         .arguments("key#0"),
@@ -29,7 +28,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["set"])
         .tips(&["nondeterministic_output_order"])
         .keys_at(1, -1, 1, &[&["RO", "access"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("set", "1.0.0", "Subtract multiple sets")
         .complexity("O(N) where N is the total number of elements in all given sets.")
         .arguments("key#0*"),
@@ -37,7 +36,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom"])
         .acl(&["set"])
         .keys_at(1, -1, 1, &[&["OW", "update"], &["RO", "access"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("set", "1.0.0", "Subtract multiple sets and store the resulting set in a key")
         .complexity("O(N) where N is the total number of elements in all given sets.")
         .arguments("destination#0 key#1*"),
@@ -46,7 +45,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["set"])
         .tips(&["nondeterministic_output_order"])
         .keys_at(1, -1, 1, &[&["RO", "access"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("set", "1.0.0", "Intersect multiple sets")
         .complexity(
             "O(N*M) worst case where N is the cardinality of the smallest set and M is \
@@ -57,7 +56,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "movablekeys"])
         .acl(&["set"])
         .counted_keys(1, &[&["RO", "access"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("set", "7.0.0", "Intersect multiple sets and return the cardinality of the result")
         .complexity(
             "O(N*M) worst case where N is the cardinality of the smallest set and M is \
@@ -68,7 +67,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom"])
         .acl(&["set"])
         .keys_at(1, -1, 1, &[&["OW", "update"], &["RO", "access"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("set", "1.0.0", "Intersect multiple sets and store the resulting set in a key")
         .complexity(
             "O(N*M) worst case where N is the cardinality of the smallest set and M is \
@@ -79,7 +78,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["set"])
         .key(&[&["RO"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("set", "1.0.0", "Determine if a given value is a member of a set")
         .complexity("O(1)")
         .arguments("key#0 member:string"),
@@ -88,7 +87,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["set"])
         .tips(&["nondeterministic_output_order"])
         .key(&[&["RO", "access"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("set", "1.0.0", "Get all the members in a set")
         .complexity("O(N) where N is the set cardinality.")
         .arguments("key#0"),
@@ -96,7 +95,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["set"])
         .key(&[&["RO", "access"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("set", "6.2.0", "Returns the membership associated with the given elements for a set")
         .complexity("O(N) where N is the number of elements being checked for membership")
         .arguments("key#0 member:string*"),
@@ -104,7 +103,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["set"])
         .keys_at(1, 2, 1, &[&["RW", "access", "delete"], &["RW", "insert"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("set", "1.0.0", "Move a member from one set to another")
         .complexity("O(1)")
         .arguments("source#0 destination#1 member:string"),
@@ -113,7 +112,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["set"])
         .tips(&["nondeterministic_output"])
         .key(&[&["RW", "access", "delete"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("set", "1.0.0", "Remove and return one or multiple random members from a set")
         .complexity(
             "Without the count argument O(1), otherwise O(N) where N is the value of \
@@ -126,7 +125,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["set"])
         .tips(&["nondeterministic_output"])
         .key(&[&["RO", "access"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("set", "1.0.0", "Get one or multiple random members from a set")
         .complexity(
             "Without the count argument O(1), otherwise O(N) where N is the absolute \
@@ -138,7 +137,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["set"])
         .key(&[&["RW", "delete"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("set", "1.0.0", "Remove one or more members from a set")
         .complexity("O(N) where N is the number of members to be removed.")
         .history(&[("2.4.0", "Accepts multiple `member` arguments.")])
@@ -148,7 +147,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["set"])
         .tips(&["nondeterministic_output"])
         .key(&[&["RO", "access"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("set", "2.8.0", "Incrementally iterate Set elements")
         .complexity(
             "O(1) for every call. O(N) for a complete iteration, including enough \
@@ -161,7 +160,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["set"])
         .tips(&["nondeterministic_output_order"])
         .keys_at(1, -1, 1, &[&["RO", "access"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("set", "1.0.0", "Add multiple sets")
         .complexity("O(N) where N is the total number of elements in all given sets.")
         .arguments("key#0*"),
@@ -169,7 +168,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom"])
         .acl(&["set"])
         .keys_at(1, -1, 1, &[&["OW", "update"], &["RO", "access"]])
-        .level(COLLECTIONS)
+        .level(3)
         .about("set", "1.0.0", "Add multiple sets and store the resulting set in a key")
         .complexity("O(N) where N is the total number of elements in all given sets.")
         .arguments("destination#0 key#1*"),

@@ -1,14 +1,13 @@
 //! The rows of the sorted set commands that do not block.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::LISTS;
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::ZAdd, "zadd", -4, Scope::Slot)
         .flags(&["write", "denyoom", "fast"])
         .acl(&["sortedset"])
         .key(&[&["RW", "update"]])
-        .level(LISTS)
+        .level(4)
         .about(
             "sorted-set",
             "1.2.0",
@@ -33,7 +32,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["sortedset"])
         .key(&[&["RO"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "1.2.0", "Get the number of members in a sorted set")
         .complexity("O(1)")
         .arguments("key#0"),
@@ -41,7 +40,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["sortedset"])
         .key(&[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "2.0.0", "Count the members in a sorted set with scores within the given values")
         .complexity("O(log(N)) with N being the number of elements in the sorted set.")
         .arguments("key#0 min:double max:double"),
@@ -49,7 +48,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "movablekeys"])
         .acl(&["sortedset"])
         .counted_keys(1, &[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "6.2.0", "Subtract multiple sorted sets")
         .complexity(
             "O(L + (N-K)log(N)) worst case where L is the total number of elements in \
@@ -61,7 +60,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom", "movablekeys"])
         .acl(&["sortedset"])
         .target_and_counted_keys(&[&["OW", "update"], &["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about(
             "sorted-set",
             "6.2.0",
@@ -78,7 +77,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom", "fast"])
         .acl(&["sortedset"])
         .key(&[&["RW", "access", "update"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "1.2.0", "Increment the score of a member in a sorted set")
         .complexity("O(log(N)) where N is the number of elements in the sorted set.")
         .arguments("key#0 increment:integer member:string"),
@@ -86,7 +85,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "movablekeys"])
         .acl(&["sortedset"])
         .counted_keys(1, &[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "6.2.0", "Intersect multiple sorted sets")
         .complexity(
             "O(N*K)+O(M*log(M)) worst case with N being the smallest input sorted set, \
@@ -101,7 +100,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "movablekeys"])
         .acl(&["sortedset"])
         .counted_keys(1, &[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about(
             "sorted-set",
             "7.0.0",
@@ -116,7 +115,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom", "movablekeys"])
         .acl(&["sortedset"])
         .target_and_counted_keys(&[&["OW", "update"], &["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about(
             "sorted-set",
             "2.0.0",
@@ -136,7 +135,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["sortedset"])
         .key(&[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about(
             "sorted-set",
             "2.8.9",
@@ -149,7 +148,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "movablekeys"])
         .acl(&["sortedset"])
         .counted_keys(1, &[&["RW", "access", "delete"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "7.0.0", "Remove and return members with scores in a sorted set")
         .complexity(
             "O(K) + O(M*log(N)) where K is the number of provided keys, N being the \
@@ -161,7 +160,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["sortedset"])
         .key(&[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "6.2.0", "Get the score associated with the given members in a sorted set")
         .complexity("O(N) where N is the number of members being requested.")
         .arguments("key#0 member:string*"),
@@ -169,7 +168,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["sortedset"])
         .key(&[&["RW", "access", "delete"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "5.0.0", "Remove and return members with the highest scores in a sorted set")
         .complexity(
             "O(log(N)*M) with N being the number of elements in the sorted set, and M \
@@ -180,7 +179,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["sortedset"])
         .key(&[&["RW", "access", "delete"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "5.0.0", "Remove and return members with the lowest scores in a sorted set")
         .complexity(
             "O(log(N)*M) with N being the number of elements in the sorted set, and M \
@@ -192,7 +191,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["sortedset"])
         .tips(&["nondeterministic_output"])
         .key(&[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "6.2.0", "Get one or multiple random elements from a sorted set")
         .complexity("O(N) where N is the number of elements returned")
         .arguments("key#0 options:block?(count:integer withscores=WITHSCORES?)"),
@@ -200,7 +199,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly"])
         .acl(&["sortedset"])
         .key(&[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "1.2.0", "Return a range of members in a sorted set")
         .complexity(
             "O(log(N)+M) with N being the number of elements in the sorted set and M \
@@ -216,7 +215,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly"])
         .acl(&["sortedset"])
         .key(&[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "2.8.9", "Return a range of members in a sorted set, by lexicographical range")
         .complexity(
             "O(log(N)+M) with N being the number of elements in the sorted set and M \
@@ -233,7 +232,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly"])
         .acl(&["sortedset"])
         .key(&[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "1.0.5", "Return a range of members in a sorted set, by score")
         .complexity(
             "O(log(N)+M) with N being the number of elements in the sorted set and M \
@@ -251,7 +250,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom"])
         .acl(&["sortedset"])
         .keys_at(1, 2, 1, &[&["OW", "update"], &["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "6.2.0", "Store a range of members from sorted set into another key")
         .complexity(
             "O(log(N)+M) with N being the number of elements in the sorted set and M \
@@ -266,7 +265,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["sortedset"])
         .key(&[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "2.0.0", "Determine the index of a member in a sorted set")
         .complexity("O(log(N))")
         .history(&[("7.2.0", "Added the optional `WITHSCORE` argument.")])
@@ -275,7 +274,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["sortedset"])
         .key(&[&["RW", "delete"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "1.2.0", "Remove one or more members from a sorted set")
         .complexity(
             "O(M*log(N)) with N being the number of elements in the sorted set and M \
@@ -287,7 +286,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write"])
         .acl(&["sortedset"])
         .key(&[&["RW", "delete"]])
-        .level(LISTS)
+        .level(4)
         .about(
             "sorted-set",
             "2.8.9",
@@ -302,7 +301,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write"])
         .acl(&["sortedset"])
         .key(&[&["RW", "delete"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "2.0.0", "Remove all members in a sorted set within the given indexes")
         .complexity(
             "O(log(N)+M) with N being the number of elements in the sorted set and M \
@@ -313,7 +312,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write"])
         .acl(&["sortedset"])
         .key(&[&["RW", "delete"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "1.2.0", "Remove all members in a sorted set within the given scores")
         .complexity(
             "O(log(N)+M) with N being the number of elements in the sorted set and M \
@@ -324,7 +323,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly"])
         .acl(&["sortedset"])
         .key(&[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about(
             "sorted-set",
             "1.2.0",
@@ -341,7 +340,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly"])
         .acl(&["sortedset"])
         .key(&[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about(
             "sorted-set",
             "2.8.9",
@@ -363,7 +362,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly"])
         .acl(&["sortedset"])
         .key(&[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about(
             "sorted-set",
             "2.2.0",
@@ -386,7 +385,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["sortedset"])
         .key(&[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about(
             "sorted-set",
             "2.0.0",
@@ -401,7 +400,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["sortedset"])
         .tips(&["nondeterministic_output"])
         .key(&[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "2.8.0", "Incrementally iterate sorted sets elements and associated scores")
         .complexity(
             "O(1) for every call. O(N) for a complete iteration, including enough \
@@ -413,7 +412,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["sortedset"])
         .key(&[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "1.2.0", "Get the score associated with the given member in a sorted set")
         .complexity("O(1)")
         .arguments("key#0 member:string"),
@@ -421,7 +420,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "movablekeys"])
         .acl(&["sortedset"])
         .counted_keys(1, &[&["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about("sorted-set", "6.2.0", "Add multiple sorted sets")
         .complexity(
             "O(N)+O(M*log(M)) with N being the sum of the sizes of the input sorted \
@@ -435,7 +434,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom", "movablekeys"])
         .acl(&["sortedset"])
         .target_and_counted_keys(&[&["OW", "update"], &["RO", "access"]])
-        .level(LISTS)
+        .level(4)
         .about(
             "sorted-set",
             "2.0.0",

@@ -2,14 +2,13 @@
 
 use super::{Command, CommandSpec, Scope, row};
 use crate::commands::keyword::Keyword;
-use crate::level::{REDIS_8_COMMANDS, SCRIPTS};
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::XAck, "xack", -4, Scope::Slot)
         .flags(&["write", "fast"])
         .acl(&["stream"])
         .key(&[&["RW", "update"]])
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "stream",
             "5.0.0",
@@ -24,7 +23,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["stream"])
         .key(&[&["RW", "update", "delete"]])
-        .level(REDIS_8_COMMANDS)
+        .level(8)
         .about("stream", "8.2.0", "Acknowledge pending entries of a group, and delete them from the stream")
         .complexity("O(log N) for each ID, and with DELREF or ACKED for each group")
         .arguments(
@@ -37,7 +36,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .tips(&["nondeterministic_output"])
         .key(&[&["RW", "update"]])
         .key_notes("UPDATE instead of INSERT because of the optional trimming feature")
-        .level(SCRIPTS)
+        .level(6)
         .about("stream", "5.0.0", "Appends a new entry to a stream")
         .complexity(
             "O(1) when adding a new entry, O(N) when trimming where N being the number \
@@ -64,7 +63,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["stream"])
         .tips(&["nondeterministic_output"])
         .key(&[&["RW", "delete"]])
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "stream",
             "6.2.0",
@@ -86,7 +85,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["stream"])
         .tips(&["nondeterministic_output"])
         .key(&[&["RW", "update"]])
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "stream",
             "5.0.0",
@@ -106,7 +105,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["stream"])
         .key(&[&["RW", "delete"]])
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "stream",
             "5.0.0",
@@ -123,7 +122,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["stream"])
         .key(&[&["RW", "delete"]])
-        .level(REDIS_8_COMMANDS)
+        .level(8)
         .about(
             "stream",
             "8.2.0",
@@ -135,7 +134,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
              ids:block=IDS(numids:integer id:string*)",
         ),
     row(Command::XGroup, "xgroup", -2, Scope::Slot)
-        .level(SCRIPTS)
+        .level(6)
         .about("stream", "5.0.0", "A container for consumer groups commands")
         .complexity("Depends on subcommand.")
         .subcommands(&[
@@ -143,7 +142,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .flags(&["write", "denyoom"])
                 .acl(&["stream"])
                 .keys_at(2, 2, 1, &[&["RW", "insert"]])
-                .level(SCRIPTS)
+                .level(6)
                 .about("stream", "5.0.0", "Create a consumer group.")
                 .complexity("O(1)")
                 .history(&[("7.0.0", "Added the `entries_read` named argument.")])
@@ -155,7 +154,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .flags(&["write", "denyoom"])
                 .acl(&["stream"])
                 .keys_at(2, 2, 1, &[&["RW", "insert"]])
-                .level(SCRIPTS)
+                .level(6)
                 .about("stream", "6.2.0", "Create a consumer in a consumer group.")
                 .complexity("O(1)")
                 .arguments("key#0 groupname:string consumername:string"),
@@ -163,7 +162,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .flags(&["write"])
                 .acl(&["stream"])
                 .keys_at(2, 2, 1, &[&["RW", "delete"]])
-                .level(SCRIPTS)
+                .level(6)
                 .about("stream", "5.0.0", "Delete a consumer from a consumer group.")
                 .complexity("O(1)")
                 .arguments("key#0 groupname:string consumername:string"),
@@ -171,7 +170,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .flags(&["write"])
                 .acl(&["stream"])
                 .keys_at(2, 2, 1, &[&["RW", "delete"]])
-                .level(SCRIPTS)
+                .level(6)
                 .about("stream", "5.0.0", "Destroy a consumer group.")
                 .complexity(
                     "O(N) where N is the number of entries in the group's pending entries list \
@@ -181,14 +180,14 @@ pub(super) const ROWS: &[CommandSpec] = &[
             row(Command::XGroup, "xgroup|help", 2, Scope::Connection)
                 .flags(&["loading", "stale"])
                 .acl(&["stream"])
-                .level(SCRIPTS)
+                .level(6)
                 .about("stream", "5.0.0", "Show helpful text about the different subcommands")
                 .complexity("O(1)"),
             row(Command::XGroup, "xgroup|setid", -5, Scope::Slot)
                 .flags(&["write"])
                 .acl(&["stream"])
                 .keys_at(2, 2, 1, &[&["RW", "update"]])
-                .level(SCRIPTS)
+                .level(6)
                 .about("stream", "5.0.0", "Set a consumer group to an arbitrary last delivered ID value.")
                 .complexity("O(1)")
                 .history(&[("7.0.0", "Added the optional `entries_read` argument.")])
@@ -198,7 +197,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 ),
         ]),
     row(Command::XInfo, "xinfo", -2, Scope::Slot)
-        .level(SCRIPTS)
+        .level(6)
         .about("stream", "5.0.0", "A container for stream introspection commands")
         .complexity("Depends on subcommand.")
         .subcommands(&[
@@ -207,7 +206,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .acl(&["stream"])
                 .tips(&["nondeterministic_output"])
                 .keys_at(2, 2, 1, &[&["RO", "access"]])
-                .level(SCRIPTS)
+                .level(6)
                 .about("stream", "5.0.0", "List the consumers in a consumer group")
                 .complexity("O(1)")
                 .arguments("key#0 groupname:string"),
@@ -215,7 +214,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .flags(&["readonly"])
                 .acl(&["stream"])
                 .keys_at(2, 2, 1, &[&["RO", "access"]])
-                .level(SCRIPTS)
+                .level(6)
                 .about("stream", "5.0.0", "List the consumer groups of a stream")
                 .complexity("O(1)")
                 .history(&[("7.0.0", "Added the `entries-read` and `lag` fields")])
@@ -223,14 +222,14 @@ pub(super) const ROWS: &[CommandSpec] = &[
             row(Command::XInfo, "xinfo|help", 2, Scope::Connection)
                 .flags(&["loading", "stale"])
                 .acl(&["stream"])
-                .level(SCRIPTS)
+                .level(6)
                 .about("stream", "5.0.0", "Show helpful text about the different subcommands")
                 .complexity("O(1)"),
             row(Command::XInfo, "xinfo|stream", -3, Scope::Slot)
                 .flags(&["readonly"])
                 .acl(&["stream"])
                 .keys_at(2, 2, 1, &[&["RO", "access"]])
-                .level(SCRIPTS)
+                .level(6)
                 .about("stream", "5.0.0", "Get information about a stream")
                 .complexity("O(1)")
                 .history(&[
@@ -247,7 +246,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["stream"])
         .key(&[&["RO"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("stream", "5.0.0", "Return the number of entries in a stream")
         .complexity("O(1)")
         .arguments("key#0"),
@@ -255,7 +254,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["stream"])
         .key(&[&["RW", "update"]])
-        .level(REDIS_8_COMMANDS)
+        .level(8)
         .about("stream", "8.8.0", "Release pending entries, so that any consumer can claim them at once")
         .complexity("O(log N) for each ID")
         .arguments(
@@ -267,7 +266,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["stream"])
         .tips(&["nondeterministic_output"])
         .key(&[&["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "stream",
             "5.0.0",
@@ -291,7 +290,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly"])
         .acl(&["stream"])
         .key(&[&["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "stream",
             "5.0.0",
@@ -309,7 +308,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "blocking", "movablekeys"])
         .acl(&["stream"])
         .keyword(Keyword::Streams { from: 1 })
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "stream",
             "5.0.0",
@@ -330,7 +329,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "blocking", "movablekeys"])
         .acl(&["stream"])
         .keyword(Keyword::Streams { from: 4 })
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "stream",
             "5.0.0",
@@ -354,7 +353,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly"])
         .acl(&["stream"])
         .key(&[&["RO", "access"]])
-        .level(SCRIPTS)
+        .level(6)
         .about(
             "stream",
             "5.0.0",
@@ -373,7 +372,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom", "fast"])
         .acl(&["stream"])
         .key(&[&["RW", "update"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("stream", "5.0.0", "An internal command for replicating stream values")
         .complexity("O(1)")
         .history(&[("7.0.0", "Added the `entries_added` and `max_deleted_entry_id` arguments.")])
@@ -386,7 +385,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["stream"])
         .tips(&["nondeterministic_output"])
         .key(&[&["RW", "delete"]])
-        .level(SCRIPTS)
+        .level(6)
         .about("stream", "5.0.0", "Trims the stream to (approximately if '~' is passed) a certain size")
         .complexity(
             "O(N), with N being the number of evicted entries. Constant times are very \

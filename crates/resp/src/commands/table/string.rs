@@ -1,7 +1,6 @@
 //! The rows of the string commands.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::{REDIS_8_COMMANDS, STRING_CONDITIONS};
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::Append, "append", 3, Scope::Slot)
@@ -34,7 +33,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["string"])
         .key(&[&["RW", "delete", "variable_flags"]])
-        .level(STRING_CONDITIONS)
+        .level(7)
         .about("string", "8.4.0", "Delete a key, optionally only if its value or digest meets a condition")
         .complexity("O(N) where N is the length of the value that is compared")
         .arguments(
@@ -52,7 +51,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["string"])
         .key(&[&["RO", "access"]])
-        .level(STRING_CONDITIONS)
+        .level(7)
         .about("string", "8.4.0", "Get the XXH3 hash of the value of a key")
         .complexity("O(N) where N is the length of the value")
         .arguments("key#0"),
@@ -127,7 +126,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "denyoom", "fast"])
         .acl(&["string"])
         .key(&[&["RW", "access", "update"]])
-        .level(REDIS_8_COMMANDS)
+        .level(8)
         .about("string", "8.8.0", "Increment the number in a key within bounds, and set its expiry")
         .complexity("O(1)")
         .arguments(
@@ -169,7 +168,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["string"])
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
         .counted_keys(1, &[&["OW", "update"]])
-        .level(STRING_CONDITIONS)
+        .level(7)
         .about("string", "8.4.0", "Set multiple keys to multiple values, with one expiration")
         .complexity("O(N) where N is the number of keys to set.")
         .arguments(
