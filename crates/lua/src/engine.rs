@@ -64,8 +64,8 @@ impl Script {
 pub struct Limits {
     /// The budget of work. A function call or a loop iteration costs about one unit.
     pub units: u64,
-    /// The limit on the bytes that the run keeps. With its garbage, it may briefly use half as much again. Below feature
-    /// level 7 there is no collector, and the limit includes all garbage. Values above 2 GiB act as 2 GiB.
+    /// The limit on the bytes that the run keeps. With its garbage, it may briefly use half as much again. Under rules
+    /// without a collector, the limit includes all garbage. Values above 2 GiB act as 2 GiB.
     pub bytes: usize,
 }
 
@@ -155,7 +155,7 @@ impl Engine {
     pub fn start(&mut self, script: &Script, input: &Input<'_>, limits: Limits) {
         self.guarded(|engine| {
             engine.prepare_run(script, engine.globals.scripts, limits);
-            // Below feature level 7, `KEYS` and `ARGV` are the run's first two tables, so create no other table before this.
+            // Without a collector, `KEYS` and `ARGV` are the run's first two tables, so create no other table before this.
             if let Err(failure) = engine.take_input(input) {
                 engine.fail(&failure);
             }
@@ -298,7 +298,7 @@ impl Engine {
         Ok([self.string_list(input.keys, keys)?, self.string_list(input.arguments, arguments)?])
     }
 
-    /// Creates a Lua list of strings. From feature level 7 on, it gets the id `reserved`.
+    /// Creates a Lua list of strings. With a collector, it gets the id `reserved`.
     fn string_list(&mut self, strings: &[&[u8]], reserved: TableId) -> Result<Value, Failure> {
         let heap = &mut self.machine.core.heap;
         let table = if heap.rules.collects_garbage() {

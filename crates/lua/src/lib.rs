@@ -8,7 +8,7 @@
 //! - **Code.** The source is lexed, parsed into a tree and compiled for a register machine. A [`Script`] is immutable,
 //!   and any [`Engine`] can run it. A [`Pool`] caches both for all partitions of a thread.
 //! - **Objects** are indexes into vectors, and strings are ranges of append-only buffers. Everything is freed when the
-//!   *run*, one execution of a script, ends. From feature level 7 on, a run that allocates megabytes also collects its
+//!   *run*, one execution of a script, ends. A run that allocates megabytes also collects its
 //!   garbage (`machine/collector.rs`). The standard libraries are read-only.
 //! - **State is data.** A Lua call never recurses in Rust, and library functions that call back into Lua or take long
 //!   are small state machines. Only the compiler recurses, up to Lua's limit of 200 levels.

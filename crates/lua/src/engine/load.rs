@@ -20,8 +20,8 @@ use crate::{
 };
 
 impl Engine {
-    /// Creates an engine that follows the rules of a feature level. Level 7 has added the garbage collector,
-    /// `os.clock` and Redis's limits. An engine can run the scripts that an engine of any level has compiled.
+    /// Creates an engine that follows the rules of a feature level. It can run the scripts that an engine of any level has
+    /// compiled.
     pub fn new(rules: Rules) -> Self {
         Self::build(false, rules)
     }
@@ -57,7 +57,7 @@ impl Engine {
     fn install(&mut self) -> Result<(), Failure> {
         let core = &mut self.machine.core;
         let globals = core.heap.globals;
-        // Store the long names of feature level 7 at every level, because compiled scripts contain the offsets of their
+        // Store these names also under rules that lack them, because compiled scripts contain the offsets of their
         // own constants, which follow those of the libraries.
         let mark_arrays = core.heap.strings.add(library::json::MARK_ARRAYS.as_bytes())?;
         let array_field = core.heap.strings.add(library::json::ARRAY_FIELD.as_bytes())?;
@@ -119,7 +119,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Installs what feature level 7 has added. It comes last, so that everything older has the same id at every level.
+    /// Installs what needs [`Rules::has_lua_additions`]. It comes last, so that all else has the same id under any rules.
     fn install_additions(
         &mut self,
         json: TableId,

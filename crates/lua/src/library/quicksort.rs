@@ -1,4 +1,4 @@
-//! `table.sort` from feature level 7 on: a quicksort that can be suspended at each comparison.
+//! `table.sort` under `Rules::has_lua_quicksort`: a quicksort that can be suspended at each comparison.
 //!
 //! It compares the same items in the same order as Lua 5.1, so that equal items end up where they do in Redis. The pivot
 //! is the median of the first, the middle and the last item, and the smaller part is sorted first.

@@ -1,4 +1,4 @@
-//! The garbage collector, which exists from feature level 7 on.
+//! The garbage collector, which runs under `Rules::collects_garbage`.
 //!
 //! It marks and sweeps. Objects keep their indexes, because those are their identity and their hash. Strings have no
 //! identity, so they are moved out of buffers that are largely garbage: otherwise one short string could keep a whole

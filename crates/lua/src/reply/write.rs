@@ -40,7 +40,7 @@ pub(crate) fn until_zero(text: &[u8]) -> &[u8] {
     &text[..memchr::memchr(0, text).unwrap_or(text.len())]
 }
 
-/// Fits an error message into a line. From feature level 7 on, a message that is truncated says so.
+/// Fits an error message into a line. Under [`Rules::has_lua_errors_of_redis`], a message that is truncated says so.
 pub(crate) fn error_line(text: &[u8], rules: Rules) -> Cow<'_, [u8]> {
     match line(text) {
         text if text.len() > ERROR_BYTES_MAX && rules.has_lua_errors_of_redis() => {
