@@ -283,7 +283,7 @@ impl Raft {
     /// Handles a message from a peer. Messages that do not apply are dropped, since the network may duplicate and
     /// delay.
     pub fn step(&mut self, mut message: Message) {
-        let kind = message.0.get_msg_type();
+        let kind = message.inner.get_msg_type();
         // A leader's lease may still rely on what this voter acknowledged before it restarted.
         if self.silent_ticks > 0 && message.is_vote_request() {
             return;
@@ -296,15 +296,15 @@ impl Raft {
         if kind == MessageType::MsgTimeoutNow && (self.ignores_transfers() || !self.may_lead) {
             return;
         }
-        if message.0.term > self.term() && is_answer(kind) && self.has_recent_leader() {
+        if message.inner.term > self.term() && is_answer(kind) && self.has_recent_leader() {
             // A late response, such as a rejected vote, to a request from before the current leader was known. Its
             // higher term would make this replica forget the leader, whose lease relies on it, and vote for another.
             return;
         }
-        if kind == MessageType::MsgHeartbeat && message.0.commit > self.last_index() {
+        if kind == MessageType::MsgHeartbeat && message.inner.commit > self.last_index() {
             return self.report_lost_entries(message);
         }
-        if kind == MessageType::MsgHeartbeatResponse && message.0.index != 0 {
+        if kind == MessageType::MsgHeartbeatResponse && message.inner.index != 0 {
             self.forget_progress(&message);
         }
         self.record_fitness(&mut message);
@@ -312,7 +312,7 @@ impl Raft {
         // The decoder rejects local message types. Responses from non-members are ignored.
         debug_assert!(!raft::raw_node::is_local_msg(kind));
         if !is_answer(kind) || self.engine.prs().get(message.from()).is_some() {
-            let _ = self.engine.step(message.0);
+            let _ = self.engine.step(message.inner);
         }
         self.set_timeout();
     }
@@ -320,10 +320,10 @@ impl Raft {
     /// Answers a heartbeat which shows that this log has lost acknowledged entries, as in a folder that was put back from a
     /// copy. The answer's index is the first that the log lacks.
     #[cold]
-    fn report_lost_entries(&mut self, Message(heartbeat): Message) {
+    fn report_lost_entries(&mut self, heartbeat: Message) {
         let (answer, missing) = (self.engine.msgs.len(), self.last_index() + 1);
         // The crate would panic on a commit index past the log's end. Without its context, the answer confirms no read.
-        self.step(Message(eraftpb::Message { commit: 0, context: Bytes::new(), ..heartbeat }));
+        self.step(Message::new(eraftpb::Message { commit: 0, context: Bytes::new(), ..heartbeat.inner }));
         if let Some(answer) = self.engine.msgs.get_mut(answer).filter(|answer| message::is_heartbeat(answer))
         {
             answer.index = missing;
@@ -332,7 +332,7 @@ impl Raft {
 
     /// Searches again for the end of a follower's log, as a new leader does. An idle leader would send it nothing.
     #[cold]
-    fn forget_progress(&mut self, Message(answer): &Message) {
+    fn forget_progress(&mut self, Message { inner: answer, .. }: &Message) {
         let next = self.last_index() + 1;
         if self.is_leader()
             && answer.term == self.term()
@@ -359,10 +359,7 @@ impl Raft {
         let raft = &mut self.engine;
         let is_held = (raft.term, raft.vote) == (self.hard_state.term, self.hard_state.vote);
         let count = if is_held && raft.msgs.iter().all(message::is_heartbeat) { raft.msgs.len() } else { 0 };
-        raft.msgs.drain(..count).map(move |mut message| {
-            message::set_reports(&mut message, fitness, figures, fingerprint);
-            Message(message)
-        })
+        raft.msgs.drain(..count).map(move |inner| message::with_reports(inner, fitness, figures, fingerprint))
     }
 
     /// Sets the number that this replica's appends and heartbeats carry, and the number that its responses to them
@@ -482,7 +479,7 @@ impl Raft {
         m.set_msg_type(kind);
         (m.to, m.from, m.term, m.index) = (to, self.replica(), self.term(), index);
         m.context = Bytes::copy_from_slice(&round.to_le_bytes());
-        Message(m)
+        Message::new(m)
     }
 
     /// Starts a leadership transfer to `replica`. It is aborted after one election timeout.

@@ -116,10 +116,12 @@ impl Raft {
         // The worker's window replaces the crate's count of messages.
         self.engine.mut_prs().get_mut(replica)?.ins.reset();
         let is_sent = self.send_entries(replica);
-        let mut append = self.engine.msgs.pop_if(|m| is_sent && m.msg_type == MessageType::MsgAppend)?;
-        message::set_reports(&mut append, self.fitness_to_report(), self.memory_figures, self.fingerprint);
+        let append = self.engine.msgs.pop_if(|m| is_sent && m.msg_type == MessageType::MsgAppend)?;
         let last_index = append.index + append.entries.len() as u64;
-        Some((Message(append), last_index))
+        Some((
+            message::with_reports(append, self.fitness_to_report(), self.memory_figures, self.fingerprint),
+            last_index,
+        ))
     }
 
     /// Lets a bulk follower get ordinary messages again. If its bulk `is_lost`, it first has to answer a heartbeat.

@@ -29,18 +29,21 @@ pub(super) fn has_fingerprint(kind: MessageType) -> bool {
 impl Message {
     /// The sender and its term, if only a leader sends this kind of message.
     pub(in crate::shard) fn leader(&self) -> Option<(u64, u64)> {
-        matches!(self.0.msg_type, MsgAppend | MsgHeartbeat | MsgReadIndexResp | MsgSnapshot | MsgTimeoutNow)
-            .then_some((self.0.from, self.0.term))
+        matches!(
+            self.inner.msg_type,
+            MsgAppend | MsgHeartbeat | MsgReadIndexResp | MsgSnapshot | MsgTimeoutNow
+        )
+        .then_some((self.inner.from, self.inner.term))
     }
 
     /// Whether the message asks for a vote or a pre-vote.
     pub(in crate::shard) fn is_vote_request(&self) -> bool {
-        matches!(self.0.msg_type, MsgRequestVote | MsgRequestPreVote)
+        matches!(self.inner.msg_type, MsgRequestVote | MsgRequestPreVote)
     }
 
     pub(in crate::shard) fn fingerprint(&self) -> Option<Fingerprint> {
-        let (index, digest) = (self.0.reject_hint, self.0.request_snapshot);
-        (index != 0 && has_fingerprint(self.0.msg_type)).then_some(Fingerprint { index, digest })
+        let (index, digest) = (self.inner.reject_hint, self.inner.request_snapshot);
+        (index != 0 && has_fingerprint(self.inner.msg_type)).then_some(Fingerprint { index, digest })
     }
 }
 
@@ -56,7 +59,7 @@ impl Raft {
 
     /// Whether an append names another term than this replica has committed at the same index. The crate does not look at
     /// committed entries, and would acknowledge them as the leader's.
-    pub(in crate::shard) fn contradicts_committed(&self, Message(append): &Message) -> bool {
+    pub(in crate::shard) fn contradicts_committed(&self, Message { inner: append, .. }: &Message) -> bool {
         let commit = self.commit_index();
         if append.msg_type != MsgAppend || commit < append.index {
             return false;

@@ -78,9 +78,8 @@ impl<'a> FastMessage<'a> {
         let Self { to, from, term, index, commit, memory_figure, data } = self;
         let mut message = eraftpb::Message { to, from, term, index, commit, ..Default::default() };
         (message.msg_type, message.log_term) = (self.kind(), self.log_term());
-        message.commit_term = memory_figure;
         message.entries.extend(data.map(|data| convert::to_raft(self.entry(data))));
-        Message(message)
+        Message { inner: message, memory_figure }
     }
 
     fn kind(&self) -> MessageType {

@@ -31,10 +31,10 @@ impl Raft {
     /// Records the fitness that a heartbeat response reports, and strips it before the crate sees the message.
     pub(super) fn record_fitness(&mut self, message: &mut Message) {
         if let Some(fitness) = message.take_fitness()
-            && message.0.term == self.term()
+            && message.inner.term == self.term()
             && self.engine.prs().get(message.from()).is_some()
         {
-            self.reported_fitness.insert(message.from(), (message.0.term, fitness));
+            self.reported_fitness.insert(message.from(), (message.inner.term, fitness));
         }
     }
 }

@@ -10,7 +10,11 @@ use ringfort_wire::frame::{Reader, WireError, put_bytes};
 
 /// A message of the Raft engine; opaque outside its modules.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Message(pub(super) eraftpb::Message);
+pub struct Message {
+    pub(super) inner: eraftpb::Message,
+    /// The sender's [memory figure](super::Raft::set_memory_figures); 0 for the kinds of messages that have none.
+    pub(super) memory_figure: u64,
+}
 
 /// What a message promises about its sender's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -37,20 +41,25 @@ pub struct Promise {
 /// | .. | 4 | count of entries |
 /// | .. | 1 + 8 + 8 + 4 + n each | entry: kind, index, term, data |
 impl Message {
+    /// Wraps a message that has no memory figure.
+    pub(super) fn new(inner: eraftpb::Message) -> Self {
+        Self { inner, memory_figure: 0 }
+    }
+
     /// The recipient's replica id.
     pub fn to(&self) -> u64 {
-        self.0.to
+        self.inner.to
     }
 
     /// The replica that sent it.
     pub fn from(&self) -> u64 {
-        self.0.from
+        self.inner.from
     }
 
     /// Index of the accompanying snapshot; `None` for every other message.
     pub fn snapshot_index(&self) -> Option<u64> {
-        (self.0.get_msg_type() == MessageType::MsgSnapshot)
-            .then(|| self.0.get_snapshot().get_metadata().index)
+        (self.inner.get_msg_type() == MessageType::MsgSnapshot)
+            .then(|| self.inner.get_snapshot().get_metadata().index)
     }
 
     /// Builds a message that announces a snapshot at `index`, with three members.
@@ -60,84 +69,79 @@ impl Message {
         message.set_msg_type(MessageType::MsgSnapshot);
         message.mut_snapshot().data = Membership::founded(&[1, 2, 3]).encode().into();
         message.mut_snapshot().mut_metadata().index = index;
-        Self(message)
+        Self::new(message)
     }
 
     /// The encoded membership of the accompanying snapshot; empty for every other message.
     pub fn snapshot_members(&self) -> &[u8] {
-        &self.0.get_snapshot().data
+        &self.inner.get_snapshot().data
     }
 
     /// Whether the message makes its receiver write to the log.
     pub(crate) fn is_append(&self) -> bool {
-        matches!(self.0.get_msg_type(), MessageType::MsgAppend | MessageType::MsgSnapshot)
+        matches!(self.inner.get_msg_type(), MessageType::MsgAppend | MessageType::MsgSnapshot)
     }
 
     /// Whether the message tells its receiver to campaign, because the leader transfers its leadership.
     pub fn is_timeout_now(&self) -> bool {
-        self.0.get_msg_type() == MessageType::MsgTimeoutNow
+        self.inner.get_msg_type() == MessageType::MsgTimeoutNow
     }
 
     /// The sender and round number, if this is a follower's ReadIndex request.
     pub(crate) fn as_read_index_request(&self) -> Option<(u64, u64)> {
-        Some((self.0.from, self.round_of(MessageType::MsgReadIndex)?))
+        Some((self.inner.from, self.round_of(MessageType::MsgReadIndex)?))
     }
 
     /// The round number and index, if this is the response to a ReadIndex request.
     pub(crate) fn as_read_index_response(&self) -> Option<(u64, u64)> {
-        Some((self.round_of(MessageType::MsgReadIndexResp)?, self.0.index))
+        Some((self.round_of(MessageType::MsgReadIndexResp)?, self.inner.index))
     }
 
     fn round_of(&self, kind: MessageType) -> Option<u64> {
-        let round = || self.0.context.as_ref().try_into().ok().map(u64::from_le_bytes);
-        (self.0.get_msg_type() == kind).then(round).flatten()
+        let round = || self.inner.context.as_ref().try_into().ok().map(u64::from_le_bytes);
+        (self.inner.get_msg_type() == kind).then(round).flatten()
     }
 
     /// Whether this is a heartbeat or a heartbeat response.
     pub(crate) fn is_heartbeat(&self) -> bool {
-        is_heartbeat(&self.0)
+        is_heartbeat(&self.inner)
     }
 
     /// Whether this is a heartbeat response, which promises nothing but its term.
     pub(crate) fn is_heartbeat_response(&self) -> bool {
-        self.0.get_msg_type() == MessageType::MsgHeartbeatResponse
+        self.inner.get_msg_type() == MessageType::MsgHeartbeatResponse
     }
 
     /// Whether this responds to a heartbeat without a ReadIndex round. The leader only needs it within its election
     /// timeout.
     pub(crate) fn is_idle_answer(&self) -> bool {
-        self.is_heartbeat_response() && self.0.context.is_empty()
+        self.is_heartbeat_response() && self.inner.context.is_empty()
     }
 
     /// Removes the ReadIndex round from a heartbeat or its response, which then confirms nothing.
     pub(crate) fn remove_round(&mut self) {
         if self.is_heartbeat() {
-            self.0.context = Bytes::new();
+            self.inner.context = Bytes::new();
         }
     }
 
     /// Takes the sender's fitness out of a heartbeat response; `None` for other messages.
     pub(super) fn take_fitness(&mut self) -> Option<Fitness> {
         self.is_heartbeat_response()
-            .then(|| Fitness::decode(!std::mem::take(&mut self.0.reject), self.0.reject_hint))
+            .then(|| Fitness::decode(!std::mem::take(&mut self.inner.reject), self.inner.reject_hint))
     }
 
     /// The sender, whether the message is a response, and its [memory figure](super::Raft::set_memory_figures). `None`
     /// for the kinds of messages that have none.
     #[inline]
     pub(in crate::shard) fn memory_figure(&self) -> Option<(u64, bool, u64)> {
-        let is_response = match self.0.get_msg_type() {
-            MessageType::MsgAppend | MessageType::MsgHeartbeat => false,
-            MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse => true,
-            _ => return None,
-        };
-        Some((self.0.from, is_response, self.0.commit_term))
+        Some((self.inner.from, is_figure_of_follower(self.inner.msg_type)?, self.memory_figure))
     }
 
     /// What the message promises about its sender's disk, if anything. A leader's own messages rely on the votes that
     /// it received.
     pub fn promise(&self) -> Option<Promise> {
-        let m = &self.0;
+        let m = &self.inner;
         let vote = match m.get_msg_type() {
             MessageType::MsgRequestVote => m.from,
             MessageType::MsgRequestVoteResponse if !m.reject => m.to,
@@ -157,7 +161,7 @@ impl Message {
 
     /// Appends the encoded message to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        let m = &self.0;
+        let m = &self.inner;
         let numbers = [
             m.to,
             m.from,
@@ -165,7 +169,7 @@ impl Message {
             m.log_term,
             m.index,
             m.commit,
-            m.commit_term,
+            if is_figure_of_follower(m.msg_type).is_some() { self.memory_figure } else { m.commit_term },
             m.reject_hint,
             m.request_snapshot,
         ];
@@ -212,7 +216,11 @@ impl Message {
         m.log_term = r.u64()?;
         m.index = r.u64()?;
         m.commit = r.u64()?;
-        m.commit_term = r.u64()?;
+        let mut memory_figure = 0;
+        match is_figure_of_follower(kind) {
+            Some(_) => memory_figure = r.u64()?,
+            None => m.commit_term = r.u64()?,
+        }
         m.reject_hint = r.u64()?;
         m.request_snapshot = r.u64()?;
         let flags = r.u8()?;
@@ -245,7 +253,7 @@ impl Message {
             let data = Bytes::copy_from_slice(r.bytes()?);
             m.entries.push(to_raft(LogEntry { index, term, kind, data }));
         }
-        if r.is_empty() { Ok(Self(m)) } else { Err(r.malformed()) }
+        if r.is_empty() { Ok(Self { inner: m, memory_figure }) } else { Err(r.malformed()) }
     }
 }
 
@@ -254,27 +262,38 @@ pub(super) fn is_heartbeat(message: &eraftpb::Message) -> bool {
     matches!(message.get_msg_type(), MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse)
 }
 
-/// Stores the sender's fitness, memory figures and fingerprint in fields that the engine does not use in these messages.
+/// Whether a kind of message has the memory figure of a follower, or that of a leader; `None` if it has neither.
 #[inline]
-pub(super) fn set_reports(
-    message: &mut eraftpb::Message,
+fn is_figure_of_follower(kind: MessageType) -> Option<bool> {
+    match kind {
+        MessageType::MsgAppend | MessageType::MsgHeartbeat => Some(false),
+        MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse => Some(true),
+        _ => None,
+    }
+}
+
+/// Adds the sender's memory figure to a message. Its fitness and fingerprint go into fields that the engine does not use in
+/// these messages.
+#[inline]
+pub(super) fn with_reports(
+    mut inner: eraftpb::Message,
     fitness: Fitness,
     (as_leader, as_follower): (u64, u64),
     fingerprint: Fingerprint,
-) {
-    if has_fingerprint(message.get_msg_type()) {
-        (message.reject_hint, message.request_snapshot) = (fingerprint.index, fingerprint.digest);
+) -> Message {
+    if has_fingerprint(inner.msg_type) {
+        (inner.reject_hint, inner.request_snapshot) = (fingerprint.index, fingerprint.digest);
     }
-    match message.get_msg_type() {
-        MessageType::MsgAppend | MessageType::MsgHeartbeat => message.commit_term = as_leader,
-        MessageType::MsgAppendResponse => message.commit_term = as_follower,
-        MessageType::MsgHeartbeatResponse => {
-            message.reject = !fitness.is_fit();
-            message.reject_hint = fitness.number();
-            message.commit_term = as_follower;
-        }
-        _ => {}
+    if inner.msg_type == MessageType::MsgHeartbeatResponse {
+        inner.reject = !fitness.is_fit();
+        inner.reject_hint = fitness.number();
     }
+    let memory_figure = match is_figure_of_follower(inner.msg_type) {
+        Some(true) => as_follower,
+        Some(false) => as_leader,
+        None => 0,
+    };
+    Message { inner, memory_figure }
 }
 
 /// The message types that replicas may send each other. Proposals are never forwarded, and ReadIndex messages go to the

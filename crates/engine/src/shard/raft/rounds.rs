@@ -235,11 +235,12 @@ impl Raft {
     /// Takes the messages of the round that was just taken.
     pub(crate) fn take_messages(&mut self) -> impl Iterator<Item = Message> {
         self.drop_overtaking_appends();
-        let fitness = self.fitness_to_report();
-        for message in &mut self.engine.msgs {
-            message::set_reports(message, fitness, self.memory_figures, self.fingerprint);
-        }
-        self.engine.msgs.drain(..).map(Message)
+        let (fitness, figures, fingerprint) =
+            (self.fitness_to_report(), self.memory_figures, self.fingerprint);
+        self.engine
+            .msgs
+            .drain(..)
+            .map(move |inner| message::with_reports(inner, fitness, figures, fingerprint))
     }
 
     /// Lends the entries of the round that was just taken, as the two slices of a ring buffer.

@@ -35,7 +35,8 @@ pub(in crate::shard) fn start(replica: u64, voters: &[u64]) -> Start {
 #[test]
 fn a_transfer_to_a_restarted_voter_is_a_violation() {
     use crate::laws::no_ignored_transfer;
-    let transfer = Message(eraftpb::Message { msg_type: MessageType::MsgTimeoutNow, ..Default::default() });
+    let transfer =
+        Message::new(eraftpb::Message { msg_type: MessageType::MsgTimeoutNow, ..Default::default() });
     for is_restart in [false, true] {
         let raft = Raft::new(Start { is_restart, ..start(1, &[1, 2]) }, Rc::new(NoDisk)).unwrap();
         assert_eq!(no_ignored_transfer(&raft, &transfer).is_err(), is_restart);
@@ -74,7 +75,7 @@ fn a_follower_that_answers_never_looks_dead() {
         let mut m = eraftpb::Message::default();
         m.set_msg_type(kind);
         (m.to, m.from, m.term) = (1, 2, term);
-        Message(m)
+        Message::new(m)
     };
     let mut leader = Raft::new(start(1, &[1, 2]), Rc::new(NoDisk)).unwrap();
     let settle = |leader: &mut Raft| {
@@ -135,7 +136,7 @@ fn a_vote_is_written_before_it_is_sent() {
     ask.set_msg_type(MessageType::MsgRequestVote);
     (ask.to, ask.from, ask.term) = (1, 2, 5);
     let mut raft = Raft::new(start(1, &[1, 2, 3]), Rc::new(NoDisk)).unwrap();
-    raft.step(Message(ask));
+    raft.step(Message::new(ask));
     let ready = raft.take_ready().unwrap();
     assert_eq!(ready.hard_state, Some(HardState { term: 5, vote: 2, commit: 0 }));
     assert!(ready.messages.is_empty(), "the vote waits for the disk");
@@ -169,7 +170,7 @@ fn an_entry_is_persisted_with_the_commit_index_that_was_known() {
         if kind == MessageType::MsgAppend {
             m.entries.push(to_raft(LogEntry { index: index + 1, term: 1, kind: 0, data: Bytes::new() }));
         }
-        Message(m)
+        Message::new(m)
     };
     let mut raft = Raft::new(start(1, &[1, 2]), Rc::new(NoDisk)).unwrap();
     let mut states = Vec::new();
@@ -223,18 +224,18 @@ fn a_late_answer_does_not_make_a_voter_forget_the_leader_that_counts_on_it() {
         let mut heartbeat = eraftpb::Message::default();
         heartbeat.set_msg_type(MessageType::MsgHeartbeat);
         (heartbeat.to, heartbeat.from, heartbeat.term) = (1, 2, 5);
-        raft.step(Message(heartbeat));
+        raft.step(Message::new(heartbeat));
         // Replica 3 campaigned while the leader was away.
         let mut answer = eraftpb::Message::default();
         answer.set_msg_type(kind);
         (answer.to, answer.from, answer.term, answer.reject) = (1, 3, 6, true);
         for _ in 0..ELECTION_TICKS_MIN - 1 {
-            raft.step(Message(answer.clone()));
+            raft.step(Message::new(answer.clone()));
             assert_eq!((raft.term(), raft.leader()), (5, Some(2)), "{kind:?}");
             raft.tick(1, false);
         }
         raft.tick(1, false);
-        raft.step(Message(answer));
+        raft.step(Message::new(answer));
         assert_eq!((raft.term(), raft.leader()), (6, None), "{kind:?}: nobody counts on it any more");
     }
 }
@@ -245,7 +246,7 @@ fn an_answer_to_a_heartbeat_needs_no_ready_once_the_log_holds_the_term() {
         let mut m = eraftpb::Message::default();
         m.set_msg_type(kind);
         (m.to, m.from, m.term) = (1, 2, 5);
-        Message(m)
+        Message::new(m)
     };
     let mut raft = Raft::new(start(1, &[1, 2]), Rc::new(NoDisk)).unwrap();
     raft.step(from_leader(MessageType::MsgHeartbeat));
@@ -306,14 +307,14 @@ fn a_leader_that_learns_that_it_has_left_is_none_any_more() {
     let leave = Change::Leave.encode(5);
     let entry = LogEntry { index: 10, term: 3, kind: ENTRY_CHANGE, data: leave.clone().into() };
     append.entries.push(to_raft(entry));
-    raft.step(Message(append));
+    raft.step(Message::new(append));
     persist_all(&mut raft);
     raft.campaign();
     persist_all(&mut raft);
     for (kind, term) in
         [(MessageType::MsgRequestPreVoteResponse, 4), (MessageType::MsgRequestVoteResponse, 4)]
     {
-        [2, 3].into_iter().for_each(|from| raft.step(Message(message(kind, from, term, 0))));
+        [2, 3].into_iter().for_each(|from| raft.step(Message::new(message(kind, from, term, 0))));
         if kind == MessageType::MsgRequestPreVoteResponse {
             persist_all(&mut raft);
         }
@@ -321,7 +322,7 @@ fn a_leader_that_learns_that_it_has_left_is_none_any_more() {
     assert!(raft.is_leader());
     let own = raft.take_ready().unwrap();
     for from in [2, 3] {
-        raft.step(Message(message(MessageType::MsgAppendResponse, from, 4, 11)));
+        raft.step(Message::new(message(MessageType::MsgAppendResponse, from, 4, 11)));
     }
     let committed = raft.take_ready().unwrap().committed;
     assert!(committed.iter().any(|entry| entry.index == 10 && entry.data.as_ref() == &leave[..]));
@@ -347,8 +348,8 @@ fn a_replica_that_cannot_read_what_it_must_apply_leads_nothing_and_asks_for_a_sn
             let Some(ready) = raft.take_ready() else { return kinds };
             assert!(ready.committed.is_empty(), "nothing can be read");
             let messages = ready.messages.iter().chain(&ready.persisted_messages);
-            kinds.extend(messages.clone().map(|message| message.0.get_msg_type()));
-            asked.extend(messages.map(|message| message.0.request_snapshot).filter(|index| *index > 0));
+            kinds.extend(messages.clone().map(|message| message.inner.get_msg_type()));
+            asked.extend(messages.map(|message| message.inner.request_snapshot).filter(|index| *index > 0));
             raft.persisted(ready.number);
             if let Some((index, _)) = ready.snapshot {
                 raft.applied(index);
@@ -371,7 +372,7 @@ fn a_replica_that_cannot_read_what_it_must_apply_leads_nothing_and_asks_for_a_sn
     assert!(kinds.is_empty(), "it campaigns, or asks nobody for something: {kinds:?}");
     let mut append = from_leader(MessageType::MsgAppend, 9, 9);
     append.entries.push(to_raft(LogEntry { index: 10, term: 4, kind: 0, data: Bytes::new() }));
-    raft.step(Message(append));
+    raft.step(Message::new(append));
     settle(&mut raft);
     raft.tick(1, false);
     settle(&mut raft);
@@ -381,7 +382,7 @@ fn a_replica_that_cannot_read_what_it_must_apply_leads_nothing_and_asks_for_a_sn
     let membership = Membership::founded(&[1, 2, 3]);
     metadata.set_conf_state(conf_state(&membership));
     snapshot.mut_snapshot().data = membership.encode().into();
-    raft.step(Message(snapshot));
+    raft.step(Message::new(snapshot));
     settle(&mut raft);
     assert!(!raft.is_stuck() && raft.applied_index() == 12);
     assert_eq!(asked, [10]);
@@ -431,8 +432,8 @@ fn messages_round_trip_and_proposals_do_not_travel() {
     (m.to, m.from, m.term, m.index) = (1, 2, 3, 4);
     m.entries.push(to_raft(LogEntry { index: 5, term: 3, kind: 0, data: Bytes::from_static(b"data") }));
     let mut out = Vec::new();
-    Message(m.clone()).encode(&mut out);
-    assert_eq!(Message::decode(&out).unwrap(), Message(m));
+    Message::new(m.clone()).encode(&mut out);
+    assert_eq!(Message::decode(&out).unwrap(), Message::new(m));
     for cut in 0..out.len() {
         assert!(Message::decode(&out[..cut]).is_err());
     }
@@ -461,7 +462,7 @@ fn sent_to_an_empty_replica(log_bytes: u64, acked: u64, has_snapshot: bool) -> (
         let mut m = eraftpb::Message::default();
         m.set_msg_type(kind);
         (m.to, m.from, m.term, m.index, m.reject) = (1, from, 1, index, reject);
-        raft.step(Message(m));
+        raft.step(Message::new(m));
         let mut sent = Vec::new();
         while let Some(ready) = raft.take_ready() {
             sent.extend(ready.messages);
@@ -483,7 +484,7 @@ fn sent_to_an_empty_replica(log_bytes: u64, acked: u64, has_snapshot: bool) -> (
         raft.compacted(acked, 1, Membership::founded(&[1, 2, 3]));
     }
     let sent = respond(&mut raft, MessageType::MsgAppendResponse, 3, 0, true);
-    let to_3 = sent.iter().filter(|m| m.to() == 3).map(|m| m.0.get_msg_type()).collect();
+    let to_3 = sent.iter().filter(|m| m.to() == 3).map(|m| m.inner.get_msg_type()).collect();
     (to_3, raft.take_snapshot_wanted())
 }
 

@@ -101,7 +101,7 @@ fn a_follower_takes_only_the_next_entry_of_its_leader() {
         term: 2,
         ..Default::default()
     };
-    follower.step(Message(heartbeat));
+    follower.step(Message::new(heartbeat));
     assert!(!follower.step_fast(&append(2, 1, b"x")));
     assert_eq!(follower.last_index(), 1);
 }
@@ -127,7 +127,7 @@ fn a_new_leader_replaces_entries_that_are_not_written_yet() {
     let [_, mut follower, _] = elected();
     assert!(follower.step_fast(&append(1, 1, b"kept")) && follower.step_fast(&append(1, 2, b"replaced")));
     let mut replacing = FastMessage { from: 3, ..append(2, 2, b"new") }.to_message();
-    replacing.0.log_term = 1;
+    replacing.inner.log_term = 1;
     follower.step(replacing);
     let entries = follower.take_ready().unwrap().entries;
     let written: Vec<_> = entries.iter().map(|entry| (entry.index, entry.term, &entry.data[..])).collect();
