@@ -261,7 +261,6 @@ impl Planned {
             (std::mem::take(&mut settings.notes), std::mem::take(&mut settings.left_out));
         left_out.extend(config.sharded_note(&map).map(|text| (Place::Cluster("sharded"), text)));
         left_out.extend(config.implied_tags_note(&map).map(|text| (Place::Cluster("implied_tags"), text)));
-        left_out.extend(leave_out_newer_keys(&mut wanted, &map).map(|text| (Place::File, text)));
         let keys = Some(&config.cluster).filter(|_| scope == Scope::File);
         let empties_lost_partitions =
             keys.map_or_else(|| map.empties_lost_partitions(), |keys| keys.empties_lost_partitions);
@@ -352,17 +351,6 @@ pub(super) fn fewer_partitions(file: PartitionCount, cluster: PartitionCount) ->
         file.get(),
         cluster.get()
     )
-}
-
-/// Leaves out the keys that the cluster's feature level lacks. Returns the reason if the file has any.
-fn leave_out_newer_keys(wanted: &mut Wanted, map: &ClusterMap) -> Option<String> {
-    if map.rules().follows_nodes() {
-        return None;
-    }
-    let memory = wanted.nodes.values_mut().map(|node| std::mem::take(&mut node.memory)).max();
-    (std::mem::take(&mut wanted.are_partitions_auto) || memory > Some(0)).then(|| {
-        "partitions = \"auto\" and 'memory' can be applied only after `ringfort upgrade --finish`".to_owned()
-    })
 }
 
 /// Reduces a wanted membership to the first of two steps, which needs no node that is not running yet.

@@ -3,7 +3,8 @@
 use super::control::Control;
 use anyhow::Context as _;
 use ringfort_engine::clock::{Clock as _, SystemClock};
-use ringfort_net::access_lease::{LeaseKeeper, LeasedPort, needs_lease};
+use ringfort_net::access_lease::{LeaseKeeper, LeasedPort};
+use ringfort_resp::level::{FIRST, OLDEST_SERVED};
 use ringfort_ring::NodeId;
 use ringfort_session::access_lease::{AccessReport, Grant, Grants, LeaseRequest, RENEW_US};
 use std::cell::RefCell;
@@ -30,6 +31,10 @@ impl AccessLeases {
 impl Control {
     /// Puts the cluster port under a lease. Call it before the workers get their first client.
     pub(super) fn start_access_lease(self: &Rc<Self>) {
+        // If the level has only just risen, processes of 0.6.0 may still serve without a lease.
+        if (FIRST..OLDEST_SERVED).contains(&self.stored_level) {
+            self.access_leases.grants.borrow_mut().assume_unknown(now_us());
+        }
         self.shared.clients.require_lease();
         let control = Rc::clone(self);
         spawn_local(async move {
@@ -74,14 +79,6 @@ impl Control {
         let (leases, shared) = (&self.access_leases, &self.shared);
         let stored_epoch = if shared.has_disk { shared.kept_epoch() } else { shared.epoch() };
         leases.grants.borrow().report(leases.own.holder(), stored_epoch, epoch, now_us())
-    }
-
-    /// Gives the processes that are running when the feature level rises the time to learn that they need a lease.
-    pub(super) async fn await_level_of_leases(self: Rc<Self>) {
-        while let Some(map) = self.shared.map().filter(|map| !needs_lease(map)) {
-            self.shared.newer_than(map.epoch).await;
-            self.access_leases.grants.borrow_mut().assume_unknown(now_us());
-        }
     }
 }
 

@@ -125,7 +125,7 @@ impl Control {
                     decode_events(&body).for_each(|event| journal().receive(event));
                     frame::put(&mut out, FrameKind::Events, |_| ());
                 }
-                FrameKind::Condition => return self.report_condition(stream, hello.feature_level).await,
+                FrameKind::Condition => return self.report_condition(stream).await,
                 FrameKind::FolderReport => self.answer_about_folder(hello.store_id, &body, &mut out)?,
                 FrameKind::Map => match self.found_successor(&body).await {
                     Ok(()) => MetaAnswer::Done(self.map_for_probe()).encode(&mut out),

@@ -6,7 +6,6 @@
 
 use super::control::{Control, PROBE_TIMEOUT};
 use super::joining::voters;
-use ringfort_resp::level;
 use ringfort_wire::hello::Invitation;
 use ringfort_wire::{FrameKind, GroupId, frame};
 use std::rc::Rc;
@@ -37,7 +36,7 @@ impl Control {
         while let Some(map) = self.shared.map() {
             let new: Vec<_> =
                 map.nodes.iter().filter(|node| node.store_id == 0 && !node.is_leaving).collect();
-            if new.is_empty() || map.feature_level < level::AUTOMATIC_RING {
+            if new.is_empty() {
                 self.shared.newer_than(map.epoch).await;
                 continue;
             }

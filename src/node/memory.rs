@@ -28,10 +28,8 @@ impl Control {
             MemoryScope::Process => twox_hash::XxHash3_64::oneshot(peer.as_bytes()) as u32,
         };
         let machine = Machine { id, bytes };
-        let is_due = |map: &ClusterMap| {
-            map.rules().follows_nodes()
-                && map.node(&self.node).is_some_and(|node| node.machine != Some(machine))
-        };
+        let is_due =
+            |map: &ClusterMap| map.node(&self.node).is_some_and(|node| node.machine != Some(machine));
         self.keep_reported(|map| is_due(map).then(|| MetaChange::Machine(self.node.clone(), machine))).await;
     }
 }

@@ -9,7 +9,6 @@ use super::control::Control;
 use ringfort_cluster::folders::{FolderState, Progress};
 use ringfort_net::presence::PeerAddress;
 use ringfort_resolver::next_finished;
-use ringfort_resp::level::FOLDER_EVIDENCE;
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, FrameKind, frame};
 use serde::{Deserialize, Serialize};
@@ -104,16 +103,12 @@ impl Control {
         if newest.node(&node).is_none_or(|member| member.store_id != ack.store_id) {
             return Ok((node, Answer { state: FolderState::Lost, seen: None, map: Some(theirs) }));
         }
-        // An older version remembers nothing, and believes its own folder.
-        let mut report = Report { state: FolderState::Current, progress: None, seen: None };
-        if ack.feature_level >= FOLDER_EVIDENCE {
-            let mut bytes = Vec::new();
-            self.put_progress(&mut bytes);
-            link.write_all(&bytes).await?;
-            let kind = link.read_frame(&mut bytes).await?;
-            anyhow::ensure!(kind == FrameKind::FolderReport, "an answer of another kind");
-            report = serde_json::from_slice(&bytes)?;
-        }
+        let mut bytes = Vec::new();
+        self.put_progress(&mut bytes);
+        link.write_all(&bytes).await?;
+        let kind = link.read_frame(&mut bytes).await?;
+        anyhow::ensure!(kind == FrameKind::FolderReport, "an answer of another kind");
+        let report: Report = serde_json::from_slice(&bytes)?;
         self.remember(ack.store_id, report.progress);
         Ok((node, Answer { state: report.state, seen: report.seen, map: Some(theirs) }))
     }

@@ -339,7 +339,7 @@ fn exec_entry() -> Vec<u8> {
     for (kind, body) in [(OpKind::Track, &[][..]), (OpKind::Command, &exec)] {
         builder.push(&Op { kind, database: 0, session: 0, seq: 0, acked: 0, body });
     }
-    builder.finish(ringfort_resp::level::TRANSACTIONS, 1, 2)
+    builder.finish(5, 1, 2)
 }
 
 /// Builds an entry that runs the stream and consumer group commands on one stream.

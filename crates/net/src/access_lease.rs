@@ -15,10 +15,9 @@ use core::cell::{Cell, RefCell};
 use core::convert::Infallible;
 use core::time::Duration;
 use ringfort_resolver::next_finished;
-use ringfort_resp::level;
 use ringfort_ring::NodeId;
 use ringfort_session::access_lease::{AccessLease, Grant, Holder, RENEW_US};
-use ringfort_session::clients::{LeaseState, NO_LEASE_NEEDED};
+use ringfort_session::clients::LeaseState;
 use ringfort_wire::{ClusterMap, FrameKind};
 use std::collections::BTreeSet;
 use std::io;
@@ -79,7 +78,7 @@ impl LeaseKeeper {
         let (mut nodes, mut links) = (BTreeSet::new(), Vec::new());
         let mut tick = Box::pin(sleep(TICK));
         loop {
-            let map = self.publish(port).filter(|map| needs_lease(map));
+            let map = self.publish(port);
             let others = map
                 .iter()
                 .flat_map(|map| map.nodes.iter().map(|node| &node.id).filter(|id| self.needs(port, id, map)));
@@ -118,11 +117,8 @@ impl LeaseKeeper {
     fn publish(&self, port: &LeasedPort<'_>) -> Option<Arc<ClusterMap>> {
         let now_us = (port.now_us)();
         let map = port.process.map()?;
-        let mut until_us = NO_LEASE_NEEDED;
-        if needs_lease(&map) {
-            until_us = self.lease.borrow_mut().renew(&map, now_us);
-            self.until_us.set(until_us);
-        }
+        let until_us = self.lease.borrow_mut().renew(&map, now_us);
+        self.until_us.set(until_us);
         if now_us < until_us && self.ticks_without_lease.take() >= LOST_TICKS {
             tracing::info!("the users and functions are confirmed again");
         }
@@ -186,9 +182,4 @@ impl LeaseKeeper {
             self.lease.borrow_mut().receive(node, grant, sent_us, &known);
         }
     }
-}
-
-/// Whether the ports of a cluster with this map serve under leases.
-pub fn needs_lease(map: &ClusterMap) -> bool {
-    map.feature_level >= level::ACCESS_LEASES
 }

@@ -6,12 +6,10 @@ mod settings;
 
 pub use access::wait_until_everywhere;
 
-use crate::access_lease::needs_lease;
 use crate::directory::Directory;
 use crate::meta::submit;
 use crate::system::random;
 use core::time::Duration;
-use ringfort_session::clients::CLOCK_SKEW_MAX_MS;
 use ringfort_session::functions::examine;
 use ringfort_wire::functions::Change;
 use ringfort_wire::hello::Hello;
@@ -24,10 +22,6 @@ use tokio::time::Instant;
 const QUEUED: &str = "TRYAGAIN other changes of the functions are in progress; nothing was changed";
 const FORGOTTEN: &str =
     "ERR outcome unknown: too many changes of the functions were made at once; see FUNCTION LIST";
-
-/// How long the reply to a change of the password waits below the feature level of leases, so that the change has taken effect
-/// by every machine's clock. See `clients/admissions.rs`.
-const ACCESS_CHANGE_WAIT: Duration = Duration::from_millis(2 * CLOCK_SKEW_MAX_MS);
 
 /// Time between two checks whether a change of the durability is complete.
 const DURABILITY_POLL: Duration = Duration::from_millis(20);
@@ -54,14 +48,13 @@ pub async fn run(
     }
     let map = known().ok_or("LOADING Ringfort is starting: no cluster map yet")?;
     if let MetaChange::UserRequest(request) = &write {
-        let (base_epoch, map) = change_users(request, map, (hello, secret), time).await?;
+        let map = change_users(request, map, (hello, secret), time).await?;
         take(map.clone())?;
-        return wait_for_access(&map, base_epoch, hello, secret).await;
+        return wait_until_everywhere(&map, hello, secret).await;
     }
     if let MetaChange::Functions(change) = &mut write {
         change.known_epoch = map.epoch;
     }
-    let known_epoch = map.epoch;
     let mut map = submit(&Directory::default(), &map, hello, secret, &write, time).await?;
     if matches!(&write, MetaChange::Durability(_)) {
         map = wait_for_durability(map, (hello, secret), time).await?;
@@ -80,9 +73,7 @@ pub async fn run(
     // Install the map even before an error: a client that is told that a library exists must be able to call it.
     take(map.clone())?;
     drop((turn, write));
-    if sets_access {
-        wait_for_access(&map, known_epoch, hello, secret).await?;
-    } else if changes_functions {
+    if sets_access || changes_functions {
         // The error "already exists" is the reply to a repetition, and must then promise as much as an OK.
         wait_until_everywhere(&map, hello, secret).await?;
     }
@@ -110,27 +101,14 @@ async fn wait_for_durability(
     Ok(map)
 }
 
-/// Waits until a change of who is admitted has taken effect. `map` has the change, and that of `base_epoch` had not.
-async fn wait_for_access(
-    map: &ClusterMap,
-    base_epoch: u64,
-    hello: &Hello,
-    secret: Option<&PeerSecret>,
-) -> Result<(), String> {
-    if !needs_lease(map) && map.access_outdated_ms(base_epoch).is_some() {
-        tokio::time::sleep(ACCESS_CHANGE_WAIT).await;
-    }
-    wait_until_everywhere(map, hello, secret).await
-}
-
-/// Applies a request to the users' current lines, again if somebody else changes one meanwhile. Returns the epoch of the
-/// map that the change was based on, and a map that includes it.
+/// Applies a request to the users' current lines, again if somebody else changes one meanwhile. Returns a map that
+/// includes the change.
 async fn change_users(
     request: &acl::Request,
     mut map: ClusterMap,
     (hello, secret): (&Hello, Option<&PeerSecret>),
     time: Duration,
-) -> Result<(u64, ClusterMap), String> {
+) -> Result<ClusterMap, String> {
     let deadline = Instant::now() + time;
     let left = || deadline.saturating_duration_since(Instant::now());
     let no_change = MetaChange::Users(acl::Change::default());
@@ -139,11 +117,11 @@ async fn change_users(
         map = submit(&Directory::default(), &map, hello, secret, &no_change, left()).await?;
         let change = request.to_change(&map)?;
         if change.is_empty() {
-            return Ok((map.epoch, map));
+            return Ok(map);
         }
         match submit(&Directory::default(), &map, hello, secret, &MetaChange::Users(change), left()).await {
             Err(error) if acl::is_conflict(&error) && !left().is_zero() => {}
-            outcome => return outcome.map(|changed| (map.epoch, changed)),
+            outcome => return outcome,
         }
     }
 }

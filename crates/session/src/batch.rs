@@ -299,7 +299,7 @@ impl Session {
             return Some(handed);
         }
         if is_first && kind.is_read() {
-            batch.reads.begin(&entry, batch.entries.len(), is_batched, host);
+            batch.reads.begin(batch.entries.len(), host);
         }
         let is_next = batch.sent == batch.entries.len();
         batch.entries.push(entry);
@@ -378,7 +378,7 @@ impl Session {
             }
             batch.reads.end();
             if entry.kind.is_read() {
-                batch.reads.begin(entry, index, self.connection.is_batched(), host);
+                batch.reads.begin(index, host);
             }
         }
         if batch.continues_run() {

@@ -49,12 +49,12 @@ use std::sync::{Arc, OnceLock};
 pub(crate) use acl_log::AclLog;
 pub(crate) use activity::parse_printable;
 pub use activity::printable;
-pub use admissions::CLOCK_SKEW_MAX_MS;
 pub(crate) use admissions::Claim;
 pub(crate) use blocking::{Blocking, Unblock};
 pub use drain::Drain;
 pub use history::HISTORY_INTERVAL_S;
-pub use lease::{LeaseState, NO_LEASE_NEEDED};
+pub use lease::LeaseState;
+use lease::NO_LEASE_NEEDED;
 pub use memory::{ClientMemory, HeldBytes, MemoryLimit, PermitUse, ReplyPermit, SMALL_REPLY_BYTES};
 pub(crate) use pushes::{DisconnectReason, Pushes};
 pub use record::Address;
@@ -362,8 +362,7 @@ impl Clients {
             journal().continue_episode(Episode::TooManyClients, wall_clock_ms());
             return None;
         };
-        // Read the real clock. A worker's time is that of its last turn, which may precede a long pause of the process.
-        permit.accepted_ms = Some(wall_clock_ms());
+        permit.has_socket = true;
         Some(permit)
     }
 
@@ -381,7 +380,7 @@ impl Clients {
             self.turned_away.fetch_add(1, Relaxed);
             return None;
         }
-        Some(ConnectionPermit { clients: Arc::clone(self), id, accepted_ms: None, is_own: false })
+        Some(ConnectionPermit { clients: Arc::clone(self), id, has_socket: false, is_own: false })
     }
 
     /// Returns the number of open connections.
@@ -630,8 +629,7 @@ impl Clients {
 pub struct ConnectionPermit {
     clients: Arc<Clients>,
     id: u64,
-    /// When the socket was accepted, ms since 1970; `None` for a connection without a socket.
-    accepted_ms: Option<u64>,
+    has_socket: bool,
     /// See [`Clients::accept_own`].
     is_own: bool,
 }
@@ -803,8 +801,8 @@ impl WorkerClients {
             return record;
         }
         self.clients.records.lock().insert(permit.id, Arc::clone(&record));
-        if let Some(accepted_ms) = permit.accepted_ms {
-            self.clients.admit_if_open(&record, accepted_ms, self.now_us());
+        if permit.has_socket {
+            self.clients.admit_if_open(&record, self.now_us());
         }
         record
     }

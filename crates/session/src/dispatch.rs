@@ -127,7 +127,8 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
         return Dispatch::error(spec, error);
     }
     // The leader refuses it too, but may be silent, and would see a waiter only once the lock is free.
-    if spec.command == Command::LockAcquire && host.map().is_some_and(|map| map.refuses_locks()) {
+    // A partition that restarts empty would grant its locks again.
+    if spec.command == Command::LockAcquire && host.map().is_some_and(|map| map.empties_lost_partitions()) {
         return Dispatch::error(spec, ringfort_resp::lock::REFUSED_IN_CACHE[1..].trim_end());
     }
     if let Some(error) = late_error {

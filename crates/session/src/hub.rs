@@ -170,7 +170,6 @@ impl Hub {
         self.follow_partitions(map);
         self.follow_letters(map);
         self.waits.follow_fence(map);
-        self.confirmations.follow_level(map);
     }
 
     /// Whether the host must call [`Hub::turn`].
@@ -265,11 +264,6 @@ impl Hub {
                     false => self.deliver(partition, ids, channel, payload, clients),
                 }
             }
-            HubEvent::Due { partition, publisher, number }
-                if self.deliveries.is_new(partition, publisher, number) =>
-            {
-                self.disconnect_subscribers(partition, |_| true, clients);
-            }
             HubEvent::AfterGap { partition, ids } => self.refuse_message(partition, ids, clients),
             HubEvent::Lost { partition, ages_us } => self.take_losses(partition, ages_us, clients),
             HubEvent::Entered { id, .. } | HubEvent::Offer { id, .. } | HubEvent::Held { id, .. } => {
@@ -285,8 +279,8 @@ impl Hub {
             HubEvent::Published { partition, number, subscribers: REFUSED, .. } => {
                 self.refused(partition, number, clients);
             }
-            HubEvent::Published { partition, number, subscribers, hubs } => {
-                self.published(partition, number, subscribers, hubs, clients);
+            HubEvent::Published { partition, number, subscribers, .. } => {
+                self.published(partition, number, subscribers, clients);
             }
             _ => {}
         }

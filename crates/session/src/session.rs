@@ -159,9 +159,9 @@ pub(crate) enum Handed {
 
 impl Handed {
     #[inline]
-    pub(crate) fn with_version(mut self, is_wanted: bool) -> Self {
+    pub(crate) fn with_version(mut self) -> Self {
         if let Self::Input { wants_version, .. } | Self::Entry { wants_version, .. } = &mut self {
-            *wants_version = is_wanted;
+            *wants_version = true;
         }
         self
     }

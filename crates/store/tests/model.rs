@@ -15,7 +15,7 @@ const FIRST: u16 = 4096;
 const LAST: u16 = 4159;
 const KEYS_LEN: usize = 24;
 /// The last feature level without collections.
-const LEVEL: u16 = ringfort_resp::level::COLLECTIONS - 1;
+const LEVEL: u16 = 2;
 /// Number of databases that the test uses.
 const DATABASES: u8 = 3;
 const START_MS: u64 = 1_700_000_000_000;

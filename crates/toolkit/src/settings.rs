@@ -56,13 +56,9 @@ impl SettingChange {
     }
 }
 
-/// Returns the changes from `present` to `wanted`, and a sentence for each wanted value that a cluster of feature level
-/// `level` cannot take. A setting that `present` lacks has its default.
-pub fn compare(
-    wanted: &SettingValues,
-    present: &SettingValues,
-    level: u16,
-) -> (Vec<SettingChange>, Vec<String>) {
+/// Returns the changes from `present` to `wanted`, and a sentence for each wanted value that a cluster cannot take.
+/// A setting that `present` lacks has its default.
+pub fn compare(wanted: &SettingValues, present: &SettingValues) -> (Vec<SettingChange>, Vec<String>) {
     let (mut changes, mut refusals) = (Vec::new(), Vec::new());
     for (name, value) in wanted {
         let mut refuse =
@@ -75,10 +71,6 @@ pub fn compare(
         match setting.parse(changeable_part(name, value).as_bytes()) {
             Err(why) => refuse(&format!("its value '{value:.64}' is refused: {why}")),
             Ok(to) if to == from => {}
-            Ok(to) if level < setting.level_of(&to) => refuse(&format!(
-                "it needs feature level {}, and the cluster is at level {level} until `ringfort upgrade --finish`",
-                setting.level_of(&to)
-            )),
             Ok(to) => changes.push(SettingChange { name: setting.name, from: from.to_owned(), to }),
         }
     }
@@ -208,12 +200,11 @@ fn running_nodes(status: &Status) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_resp::level;
 
     #[test]
     fn only_what_differs_and_can_be_set_is_a_change() {
         let wanted = [
-            ("atomic-multikey", "no"),
+            ("atomic-multikey", "yes"),
             ("client-output-buffer-limit", "normal 0 0 0 slave 1 1 1 pubsub 32mb 8mb 60"),
             ("maxclients", "\x1b"),
             ("maxmemory", "2147483648"),
@@ -222,10 +213,17 @@ mod tests {
             ("timeout", "0"),
         ];
         let wanted = wanted.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        let (changes, refusals) = compare(&wanted, &SettingValues::new(), level::FIRST);
+        let (changes, refusals) = compare(&wanted, &SettingValues::new());
         let commands: Vec<String> = changes.iter().map(SettingChange::command).collect();
-        assert_eq!(commands, ["CONFIG SET maxmemory 2gb", "CONFIG SET sentinel-names 'a b'"]);
-        assert!(refusals.len() == 3 && refusals[0].contains("needs feature level"), "{refusals:?}");
+        assert_eq!(
+            commands,
+            [
+                "CONFIG SET client-output-buffer-limit 'pubsub 33554432 8388608 60'",
+                "CONFIG SET maxmemory 2gb",
+                "CONFIG SET sentinel-names 'a b'"
+            ]
+        );
+        assert_eq!(refusals.len(), 2, "{refusals:?}");
         assert!(!refusals.concat().contains('\x1b') && !refusals.concat().contains("sesame"));
     }
 }

@@ -156,7 +156,6 @@ pub(crate) struct Loader<'a> {
     will_claim: bool,
     target: &'a Target,
     leaders: Arc<Leaders>,
-    pub(crate) feature_level: u16,
     /// The databases that `--replace` may empty.
     announced: OnceLock<BTreeSet<u8>>,
 }
@@ -313,7 +312,6 @@ impl<'a> Loader<'a> {
             will_claim,
             target,
             leaders,
-            feature_level: status.feature_level,
             announced: OnceLock::new(),
         })
     }

@@ -7,8 +7,6 @@
 //! - Near the limit, `maxmemory` is divided in proportion to what the nodes hold. So all of them evict the same fraction, like
 //!   one cache, and the cluster keeps its limit although the sizes are a little out of date.
 //! - No budget exceeds what the node can really hold.
-//!
-//! Below level 10 nobody announces sizes, and each partition adds an equal share to the budgets of its nodes.
 
 use crate::ClusterMap;
 use crate::map::MapGroup;
@@ -70,9 +68,8 @@ pub fn of_members(map: &ClusterMap, sizes: &PartitionSizes) -> BTreeMap<NodeId, 
     let size = |partition: &usize| sizes.get(*partition).copied().flatten().map(u128::from);
     let total: u128 = (0..map.groups.len()).filter_map(|partition| size(&partition)).sum();
     let floor = u128::from(share_bytes(map).div_ceil(FLOOR_RATIO));
-    let follows_sizes = map.rules().follows_nodes() && map.implied_tags().is_sharded();
     let budget = |held: &[usize]| {
-        if !follows_sizes {
+        if !map.implied_tags().is_sharded() {
             return equal_shares(map, held.len());
         }
         let own: u128 = held.iter().filter_map(size).sum();

@@ -14,7 +14,7 @@ pub use fence::{Fence, FenceStep};
 
 use crate::request::CommandBody;
 use core::num::NonZeroU32;
-use ringfort_resp::{Command, Protocol, Rules, level};
+use ringfort_resp::{Command, Protocol, Rules};
 use serde::{Deserialize, Serialize};
 
 /// Number of marks by which the log tells imports apart.
@@ -274,9 +274,9 @@ impl Following {
     }
 
     /// Encodes the `Follow` command that gives a partition this state.
-    pub fn encode_command(&self, feature_level: u16) -> Vec<u8> {
+    pub fn encode_command(&self) -> Vec<u8> {
         let mut state = [&self.databases().to_le_bytes()[..], &self.writers().to_le_bytes()].concat();
-        let has_restores = self.restoring() != 0 && feature_level >= level::RESTORE_CLAIMS;
+        let has_restores = self.restoring() != 0;
         if self.loading != 0 || has_restores {
             state.extend_from_slice(&self.loading.to_le_bytes());
         }

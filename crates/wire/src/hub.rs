@@ -135,8 +135,7 @@ messages! {
         /// Sets the number of clients subscribed to a name; 0 unsubscribes. Events refer to it by `id`. Followers store
         /// it too.
         3 Subscribe { id: u64, topic: Topic, subscribers: u32, name: &'a [u8] }
-        /// Precedes a hub's first publication in a leader term. `receipts` holds pairs of a hub and the last
-        /// publication number that was [acknowledged](HubEvent::Published) as sent to it.
+        /// Only version 0.6.0 sends this, and it is ignored.
         4 Resume { partition: u16, leader_term: LeaderTerm, receipts: Numbers<'a> }
         /// Publishes a message. `number` increases per hub and partition, and stays the same when the message is
         /// resent.
@@ -196,10 +195,10 @@ messages! {
         5 Forgot {}
         /// A publication, for the subscriptions `ids`.
         6 Message { partition: u16, publisher: u64, number: u64, ids: Numbers<'a>, channel: &'a [u8], payload: &'a [u8] }
-        /// Names a message that the hub should already have received. If it has not, it has missed it.
+        /// Only version 0.6.0 sends this, and it is ignored.
         7 Due { partition: u16, publisher: u64, number: u64 }
-        /// Acknowledges a publication with its number of subscribers, or reports it as [`REFUSED`]. `hubs` lists the hubs
-        /// that should receive it.
+        /// Acknowledges a publication with its number of subscribers, or reports it as [`REFUSED`]. Only version 0.6.0
+        /// fills and reads `hubs`.
         8 Published { partition: u16, number: u64, subscribers: u64, hubs: Numbers<'a> }
         /// Answers [`HubRequest::Count`] or [`HubRequest::List`]. For a list, `names` has as many of the `count` names
         /// as fit, each with a length prefix.
@@ -228,11 +227,10 @@ messages! {
         33 Vouched { partition: u16, asked_us: u64 }
         /// Any key of the partition may have changed, and none is tracked any more.
         14 Flushed { partition: u16 }
-        /// The next message for the subscriptions `ids` follows a run whose messages have not come. Sent from feature level 10
-        /// on.
+        /// The next message for the subscriptions `ids` follows a run whose messages have not come.
         15 AfterGap { partition: u16, ids: Numbers<'a> }
         /// Runs of this partition have never been confirmed, so their messages may be lost. `ages_us` has the age of the newest
-        /// such run for each [class](channel_class), or `u64::MAX` for none. Sent from feature level 10 on.
+        /// such run for each [class](channel_class), or `u64::MAX` for none.
         16 Lost { partition: u16, ages_us: Numbers<'a> }
         /// A split has sealed the partition. Unless that attempt is cancelled, the partition has sent its last message and its
         /// last keyspace event.

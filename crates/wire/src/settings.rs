@@ -15,7 +15,6 @@ pub use events::EventLetters;
 pub use options::{Meaning, TCP_KEEPALIVE, is_secret, meaning, nearest_value};
 pub use output_limit::OutputLimit;
 pub use report::{SettingsReport, is_read_by_replicas};
-use ringfort_resp::level;
 use std::collections::BTreeMap;
 pub use table::ALL;
 
@@ -129,8 +128,6 @@ pub struct Setting {
     pub default: &'static str,
     /// Why it cannot be changed; `None` when it can.
     pub fixed: Option<&'static str>,
-    /// The lowest [feature level](ringfort_resp::level) at which it can be changed.
-    pub level: u16,
     /// What it does, one line; empty for a fixed one.
     pub doc: &'static str,
 }
@@ -180,21 +177,13 @@ impl Setting {
         }
     }
 
-    /// The lowest feature level at which the setting can be changed to `value`.
-    pub fn level_of(&self, value: &str) -> u16 {
-        if self.name == MAXMEMORY && value == AUTO { level::AUTOMATIC_RING } else { self.level }
-    }
-
     /// The value that is in force: the one in `map`, or else the default.
     pub fn value<'a>(&'a self, map: Option<&'a ClusterMap>) -> &'a str {
         if let Some(value) = map.and_then(|map| map.settings.get(self.kept_as)) {
             return value;
         }
         // The defaults in the table are released and stay as they are, but these do not describe a cluster.
-        let has_one_order = map.is_none_or(|map| map.feature_level >= level::ONE_ORDER);
         match self.name {
-            ATOMIC_MULTIKEY if has_one_order => "yes",
-            PIPELINE_ORDER if has_one_order => "connection",
             "appendonly" => "yes",
             "appendfsync" if map.is_some_and(|map| map.fsync) => "always",
             CLIENT_OUTPUT_BUFFER_LIMIT => output_limit::IN_FORCE,
@@ -282,24 +271,6 @@ pub fn parse_changes(
     Ok(values)
 }
 
-/// Removes the settings that need a higher feature level than `level`. Like fixed ones, they may be set to their
-/// default.
-///
-/// # Errors
-/// Such a setting is given a value other than its default.
-pub fn of_level(mut pairs: BTreeMap<String, String>, level: u16) -> Result<BTreeMap<String, String>, String> {
-    let later = |name: &str, value: &str| find(name.as_bytes()).filter(|it| level < it.level_of(value));
-    let is_default = |setting: &Setting, value: &str| [setting.default, setting.value(None)].contains(&value);
-    let wrong = pairs.iter().find(|(name, value)| later(name, value).is_some_and(|s| !is_default(s, value)));
-    if let Some((name, _)) = wrong {
-        let why =
-            "can't set immutable config: finish the upgrade of the cluster first, by `ringfort upgrade`";
-        return Err(failed(name.as_bytes(), why));
-    }
-    pairs.retain(|name, value| later(name, value).is_none());
-    Ok(pairs)
-}
-
 /// The reply to a CONFIG SET that is refused because of the option `name`.
 pub fn failed(name: &[u8], why: &str) -> String {
     let name = String::from_utf8_lossy(name);
@@ -358,7 +329,6 @@ fn percentiles(name: &str, text: &str) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_resp::level;
 
     fn set(line: &str) -> Result<BTreeMap<String, String>, String> {
         parse_pairs(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
@@ -433,31 +403,6 @@ mod tests {
             assert_eq!((setting.kind, setting.default), (kept.kind, kept.default), "{}", setting.name);
         }
         assert_eq!(set(&format!("{old} 7 {new} 8")).unwrap(), pairs(&[(new, "8")]), "the last one counts");
-    }
-
-    #[test]
-    fn what_comes_with_a_later_level_keeps_its_default_until_then() {
-        let at = |level, line: &str| of_level(set(line).unwrap(), level);
-        let line = "hash-max-ziplist-entries 7 maxmemory 0";
-        assert_eq!(at(level::COLLECTIONS, line), Ok(set(line).unwrap()));
-        assert!(at(level::FIRST, line).unwrap_err().contains("'hash-max-listpack-entries') - can't set"));
-        let line = "hash-max-ziplist-entries 512 maxmemory 0";
-        assert_eq!(at(level::FIRST, line), Ok(pairs(&[("maxmemory", "0")])));
-    }
-
-    #[test]
-    fn the_limit_of_subscribers_needs_its_level() {
-        let at = |level, value: &str| {
-            of_level(parse_pairs(&[CLIENT_OUTPUT_BUFFER_LIMIT.as_bytes(), value.as_bytes()]).unwrap(), level)
-        };
-        let changed = "normal 335544320 0 0 slave 0 0 0 pubsub 268435456 0 0";
-        assert_eq!(
-            at(level::BOUNDS, "pubsub 256mb 0 0"),
-            Ok(pairs(&[(CLIENT_OUTPUT_BUFFER_LIMIT, changed)]))
-        );
-        assert!(at(level::SCRIPTS, "pubsub 256mb 0 0").unwrap_err().contains("finish the upgrade"));
-        assert_eq!(at(level::SCRIPTS, "pubsub 32mb 8mb 60"), Ok(pairs(&[])));
-        assert_eq!(at(level::BOUNDS, "slave 0 0 0"), Ok(pairs(&[])));
     }
 
     #[test]

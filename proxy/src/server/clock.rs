@@ -8,9 +8,7 @@ use core::ops::RangeInclusive;
 use core::time::Duration;
 use ringfort_net::link::Link;
 use ringfort_net::system::wall_us;
-use ringfort_resp::level::MAJORITY_CLOCK;
 use ringfort_ring::NodeId;
-use ringfort_wire::ClusterMap;
 use ringfort_wire::frame::clock::{ClockReply, ClockRequest, corrected_ms, offset_ms};
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
@@ -53,10 +51,10 @@ impl ProxyClock {
     }
 }
 
-/// Reads the cluster's time before the proxy serves by its first `map`. A node of a new cluster may need a moment to learn it.
-pub(super) async fn read_first(link: &mut Link, map: &ClusterMap, shared: &Shared) -> io::Result<()> {
+/// Reads the cluster's time before the proxy serves by its first map. A node of a new cluster may need a moment to learn it.
+pub(super) async fn read_first(link: &mut Link, shared: &Shared) -> io::Result<()> {
     for _ in 0..FIRST_TRIES {
-        if map.feature_level < MAJORITY_CLOCK || shared.clock.is_known() || read(link, shared).await? {
+        if shared.clock.is_known() || read(link, shared).await? {
             break;
         }
         tokio::time::sleep(FIRST_PAUSE).await;
@@ -66,8 +64,8 @@ pub(super) async fn read_first(link: &mut Link, map: &ClusterMap, shared: &Share
 
 /// Reads the cluster's time again, unless the last reading is recent.
 pub(super) async fn read_if_due(link: &mut Link, shared: &Shared) -> io::Result<()> {
-    let has_clocks = shared.maps.borrow().as_ref().is_some_and(|map| map.feature_level >= MAJORITY_CLOCK);
-    if has_clocks && shared.now_us() >= shared.clock.read_due_us.load(Relaxed) && read(link, shared).await? {
+    let has_map = shared.maps.borrow().is_some();
+    if has_map && shared.now_us() >= shared.clock.read_due_us.load(Relaxed) && read(link, shared).await? {
         shared.clock.read_due_us.store(shared.now_us() + READ_INTERVAL_US, Relaxed);
     }
     Ok(())

@@ -129,7 +129,7 @@ pub(super) async fn fetch_whole(
     let map = ClusterMap::from_json(&bytes).map_err(io::Error::other)?;
     // Later maps need no check, because a cluster's level never falls.
     gate::check_level(map.feature_level).map_err(io::Error::other)?;
-    clock::read_first(&mut stream, &map, shared).await?;
+    clock::read_first(&mut stream, shared).await?;
     Ok(SeedAnswer { address: address.to_owned(), node: NodeId(ack.node), map })
 }
 

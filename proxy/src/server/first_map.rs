@@ -7,7 +7,6 @@ use super::{Running, Shared};
 use core::time::Duration;
 use ringfort_net::current_map::survey;
 use ringfort_resolver::next_finished;
-use ringfort_resp::level::MAJORITY_CLOCK;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::frame::clock::offset_ms;
 use ringfort_wire::hello::Channel;
@@ -35,9 +34,7 @@ pub enum MapSource {
 /// Gives a node's proxy the map of that node, and the cluster's time in ms since 1970 if the node knows it.
 pub fn give_map(proxy: &Running, map: ClusterMap, time_ms: Option<u64>) {
     let now_us = proxy.shared.now_us();
-    if let Some(offset) =
-        time_ms.filter(|_| map.feature_level >= MAJORITY_CLOCK).map(|time_ms| offset_ms(time_ms, now_us))
-    {
+    if let Some(offset) = time_ms.map(|time_ms| offset_ms(time_ms, now_us)) {
         proxy.shared.clock.follow(offset..=offset, now_us);
     }
     if let Err(error) = take_map(map, &proxy.shared.maps) {

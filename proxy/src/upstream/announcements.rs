@@ -89,9 +89,7 @@ impl Announcements {
     /// The sums of the last reported bytes of each database.
     pub(super) fn database_bytes(&self) -> BTreeMap<u8, u64> {
         let mut sums = BTreeMap::<u8, u64>::new();
-        // A node of 0.5.0 reports no bytes.
-        for (database, [.., bytes]) in self.key_counts.iter().flatten().flatten().filter(|(_, it)| it[2] != 0)
-        {
+        for (database, [.., bytes]) in self.key_counts.iter().flatten().flatten() {
             let sum = sums.entry(*database).or_default();
             *sum = sum.saturating_add(*bytes);
         }

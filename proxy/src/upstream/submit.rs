@@ -144,7 +144,7 @@ impl Upstream {
                 Command::RandomKey => encode_random(command, self.random.next()),
                 Command::Follow => {
                     let map = self.map.as_ref()?;
-                    map.following().encode_command(map.feature_level)
+                    map.following().encode_command()
                 }
                 _ => encode_whole(command, Vec::new()),
             };

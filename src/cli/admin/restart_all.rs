@@ -26,7 +26,7 @@ const REPORT_US: u64 = 5_000_000;
 ///
 /// Clients of a separate proxy notice nothing. Clients on the ports of the restarted node must reconnect.
 ///
-/// It refuses a cluster below feature level 9, which cannot be upgraded node by node to this version.
+/// It refuses a cluster below feature level 10, which cannot be upgraded node by node to this version.
 ///
 /// It refuses to begin if the restarted nodes would turn their clients away: if a cluster beyond loopback has neither a
 /// password nor the key protected_mode.

@@ -35,7 +35,7 @@ pub(super) fn plan(old: &Path, new: &Path) -> anyhow::Result<Planned> {
     if !config.settings.contains_key(PROTECTED_MODE) && !present.contains_key(PROTECTED_MODE) {
         present.extend(config.stated_settings().remove_entry(PROTECTED_MODE));
     }
-    let settings = SettingsPlan::between(&config, &present, map.feature_level);
+    let settings = SettingsPlan::between(&config, &present);
     let is_guessed = before.nodes.iter().chain(&config.nodes).any(|node| node.memory == 0);
     let (wanted, observed) = (Wanted::of_config(&config, &map), ObservedCluster::empty(&map));
     let name = new.display().to_string();

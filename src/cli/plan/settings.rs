@@ -81,7 +81,7 @@ impl SettingsPlan {
         {
             present.insert(PIPELINE_ORDER.to_owned(), "key".to_owned());
         }
-        let mut plan = Self::between(config, &present, status.feature_level);
+        let mut plan = Self::between(config, &present);
         // Each process reads `protected_mode` of `[cluster]` when it starts, so the key is set only where CONFIG SET would
         // go on overriding it. A stored "no" would otherwise outlive the key, and keep the cluster open.
         plan.changes.retain(|change| {
@@ -103,9 +103,9 @@ impl SettingsPlan {
         Ok(plan)
     }
 
-    /// Compares `config` with the `present` settings of a cluster at feature level `level`.
-    pub(super) fn between(config: &Config, present: &SettingValues, level: u16) -> Self {
-        let (changes, refusals) = compare(&config.stated_settings(), present, level);
+    /// Compares `config` with the `present` settings of a cluster.
+    pub(super) fn between(config: &Config, present: &SettingValues) -> Self {
+        let (changes, refusals) = compare(&config.stated_settings(), present);
         let left_out = refusals.into_iter().map(|text| (Place::File, text)).collect();
         Self { changes, notes: config.override_warnings(), left_out, ..Self::default() }
     }
@@ -189,7 +189,7 @@ mod tests {
             let mut plan =
                 plan_change(&map, &Wanted::of_map(&map), map.leader_preference(), &observe(&map, 10, 1000))
                     .unwrap();
-            let changes = compare(&map.settings, &values(before), map.feature_level).0;
+            let changes = compare(&map.settings, &values(before)).0;
             let mut settings = SettingsPlan { changes, ..SettingsPlan::default() };
             settings.add_to(&mut plan, &map);
             assert_eq!(plan.warnings.concat().split(" under").next(), Some(warning), "{after:?}");

@@ -83,8 +83,8 @@ pub(super) struct Reconciler<'a> {
     has_announced_draft: bool,
     /// The feature level to which this process has raised the cluster; 0 if it has not.
     raised_level: u16,
-    /// The feature level at which the last plan left out or refused a key of the file.
-    noted_level: Option<u16>,
+    /// Whether the last plan had notes.
+    has_notes: bool,
     /// Whether the last save has changed keys that the running processes cannot follow.
     has_ignored_keys: bool,
     /// The settings that a save has asked for, until the cluster has them. A start asks for none, since it must not undo
@@ -168,7 +168,7 @@ impl<'a> Reconciler<'a> {
             last_file_error: String::new(),
             has_announced_draft: false,
             raised_level: 0,
-            noted_level: None,
+            has_notes: false,
             has_ignored_keys: false,
             due_settings: BTreeSet::new(),
             named_partitions: up.named_partitions,
@@ -309,12 +309,6 @@ impl<'a> Reconciler<'a> {
             return Ok(None);
         }
         self.epoch = map.epoch;
-        // A higher level may allow the key that was left out or refused.
-        if matches!(self.state, State::Settled { .. })
-            && self.noted_level.take_if(|level| *level < map.feature_level).is_some()
-        {
-            self.state = State::DUE;
-        }
         self.announcements.sentences(&map, status.at_ms).iter().for_each(|sentence| report(sentence));
         Ok(self.finish_upgrade(status).await?.map(|status| (map, status)))
     }
@@ -403,7 +397,6 @@ impl<'a> Reconciler<'a> {
         let ignored =
             if self.can_split { None } else { decide::keep_partitions(&view.0, &mut config.cluster) };
         let due = self.due_settings.clone();
-        let feature_level = view.0.feature_level;
         let mut planned = match blocking(move || Planned::new(config, &due, &name, view)).await {
             Ok(planned) => planned,
             Err(refusals) => {
@@ -413,12 +406,11 @@ impl<'a> Reconciler<'a> {
                     self.state = State::Due { attempts: attempts + 1, is_shown, is_first };
                     return;
                 }
-                self.noted_level = Some(feature_level);
                 return self.refused(&lines_of(&self.up.file, refusals));
             }
         };
         planned.notes.extend(ignored.map(|(_, note)| note));
-        self.noted_level = (!planned.notes.is_empty()).then_some(planned.map.feature_level);
+        self.has_notes = !planned.notes.is_empty();
         if planned.plan.is_empty() {
             self.due_settings.clear();
             planned.notes.iter().for_each(|note| report(note));
@@ -622,16 +614,11 @@ impl<'a> Reconciler<'a> {
                 "somebody else has changed the cluster since (`ringfort apply`, `abort`): it is not as {file} says; save the \
                  file again to apply it"
             ));
-            self.noted_level = None;
             self.state = State::REFUSED;
             return;
         }
         if !apply::is_changing(map) {
-            let except = if self.noted_level.is_some() || self.has_ignored_keys {
-                ", except for the notes"
-            } else {
-                ""
-            };
+            let except = if self.has_notes || self.has_ignored_keys { ", except for the notes" } else { "" };
             report(&format!(
                 "done in {seconds:.1} s: cluster {} is as {file} says{except}, at epoch {}",
                 map.name, map.epoch

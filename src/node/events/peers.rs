@@ -6,7 +6,6 @@
 use super::now_ms;
 use crate::node::control::Control;
 use ringfort_net::link::Link;
-use ringfort_resp::level;
 use ringfort_ring::NodeId;
 use ringfort_session::{Event, EventKind};
 use ringfort_wire::hello::HelloAck;
@@ -169,15 +168,13 @@ async fn receive(
 }
 
 impl Control {
-    /// Reports this node's condition to a subscriber that knows feature levels up to `known`, until the link fails.
-    pub(in crate::node) async fn report_condition(&self, mut link: Link, known: u16) -> anyhow::Result<()> {
+    /// Reports this node's condition to a subscriber until the link fails.
+    pub(in crate::node) async fn report_condition(&self, mut link: Link) -> anyhow::Result<()> {
         let mut is_stopping = self.events.is_stopping.subscribe();
         loop {
             let mut report = Vec::new();
             frame::put(&mut report, FrameKind::Condition, |out| out.extend(self.condition().as_bytes()));
-            if known >= level::FOLDER_EVIDENCE {
-                self.put_progress(&mut report);
-            }
+            self.put_progress(&mut report);
             link.write_all(&report).await?;
             // The reports to all peers share one wake-up.
             let _ =

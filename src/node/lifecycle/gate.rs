@@ -31,6 +31,6 @@ pub(super) async fn wait_for_level(node: &Node, ports: &ClientPorts) {
     }
     let level = shared.level();
     tracing::warn!(
-        "the data is at feature level {level} now: versions before 0.5.0 can no longer open its folder"
+        "the data is at feature level {level} now: versions before 0.6.0 can no longer open its folder"
     );
 }

@@ -58,7 +58,6 @@ pub(super) async fn serve(
         spawn_local(Rc::clone(control).report_machine());
         spawn_local(Rc::clone(control).invite_new_members());
         spawn_local(Rc::clone(control).report_sentinel());
-        spawn_local(Rc::clone(control).await_level_of_leases());
         control.start_access_lease();
         control.close_open_cluster().await?;
         services.tls_thread = accept_clients(node, ports, inboxes)?;

@@ -80,7 +80,6 @@ async fn keep_asking(control: &Control, node: &NodeId, answer: &Cell<Answer>) ->
     let (mut link, _) = control.connect(&*control.shared.map()?, node).await.ok()?;
     loop {
         let mut bytes = Vec::new();
-        // Version 0.5.0 sends the answer 2, "ready but slow", and the count only for a request with a body.
         frame::put(&mut bytes, FrameKind::ProxyReady, |body| body.push(1));
         link.write_all(&bytes).await.ok()?;
         let kind = timeout(DOWN_AFTER, link.read_frame(&mut bytes)).await.ok()?.ok()?;

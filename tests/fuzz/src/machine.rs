@@ -149,7 +149,7 @@ fn entry(machine: &PartitionMachine, evictor: &mut Evictor, input: &mut Input<'_
                 (session, seq, acked, body) = (0, 0, 0, Store::encode_tracked_names(names));
                 OpKind::Track
             }
-            140..160 if level::TRANSACTIONS <= machine.level() => {
+            140..160 if 5 <= machine.level() => {
                 (session, seq, acked, body) = (0, 0, 0, exec(input));
                 OpKind::Command
             }

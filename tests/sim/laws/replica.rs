@@ -41,7 +41,7 @@ pub(crate) fn one_vote(before: &View, now: &View) -> CheckResult {
 /// # Errors
 /// One of them decreased.
 pub(crate) fn growing_log_time(before: &View, now: &View) -> CheckResult {
-    let may_return = now.levels.0 >= ringfort_resp::level::MAJORITY_CLOCK;
+    let may_return = ringfort_resp::Rules::at(now.levels.0).returns_time();
     let holds =
         before.idle_clock_ms <= now.idle_clock_ms && (may_return || before.log_time_ms <= now.log_time_ms);
     require("the time of sessions never goes back", holds, || format!("{before:?} -> {now:?}"))

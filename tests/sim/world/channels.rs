@@ -222,18 +222,6 @@ impl World {
         Ok(Some(publisher))
     }
 
-    /// The feature level in the map of a client's proxy or node; 0 without a map.
-    pub(super) fn level_known_to(&self, local: LocalClient) -> u16 {
-        let level = match local {
-            LocalClient::Proxy { proxy, .. } => self.proxies[proxy].core.map().map(|map| map.feature_level),
-            LocalClient::Node { node, worker, .. } => {
-                let core = self.nodes[node].workers[worker].core.as_ref();
-                core.and_then(|core| core.shared().map()).map(|map| map.feature_level)
-            }
-        };
-        level.unwrap_or(0)
-    }
-
     /// Whether every subscriber has received a message since the faults were healed. Fails once the deadline has
     /// passed.
     pub(super) fn are_channels_alive(&self) -> Result<bool, String> {

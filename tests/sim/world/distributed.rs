@@ -163,7 +163,7 @@ impl World {
     }
 
     /// Whether a client's server runs, and has a map.
-    fn has_map(&self, local: LocalClient) -> bool {
+    pub(super) fn has_map(&self, local: LocalClient) -> bool {
         match local {
             LocalClient::Proxy { proxy, life, .. } => {
                 self.proxies[proxy].life == life && self.proxies[proxy].core.map().is_some()

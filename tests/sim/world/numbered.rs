@@ -9,7 +9,6 @@ use super::World;
 use super::local_clients::LocalClient;
 use crate::laws::{commit_order, no_unnoticed_loss};
 use crate::options::SECOND;
-use ringfort_resp::level::MESSAGE_GAPS;
 use ringfort_resp::reply::Value;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -131,7 +130,7 @@ impl World {
         let mut is_refused = false;
         while let Some(push) = self.local_clients.read(local)? {
             is_refused |= push.as_error().is_some();
-            if !self.options.is_upgrading && self.level_known_to(local) >= MESSAGE_GAPS {
+            if self.has_map(local) {
                 self.numbered.first_runs.entry(local).or_insert(self.numbered.runs.len());
             }
             let Some(payload) = push.elements().and_then(|words| words.last()?.as_bytes()) else { continue };
@@ -172,7 +171,7 @@ impl World {
             self.close_local_client(local);
             return Ok(None);
         }
-        if is_idle && !self.is_healed && self.level_known_to(local) != 0 {
+        if is_idle && !self.is_healed && self.has_map(local) {
             let mut lines = Vec::new();
             for _ in 0..=self.rng.index(3) {
                 let run = self.numbered.runs.len();

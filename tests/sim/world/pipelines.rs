@@ -6,7 +6,6 @@ use crate::options::SECOND;
 use crate::pipelines::history::History;
 use crate::pipelines::request::{Atomicity, Drawer, Request};
 use crate::pipelines::{self, PipelineCounts};
-use ringfort_resp::level;
 use ringfort_wire::settings::{ATOMIC_MULTIKEY, PIPELINE_ORDER};
 
 const CLIENTS: usize = 5;
@@ -152,7 +151,7 @@ impl World {
         let atomicity = match self.proxy_map(local) {
             None => Atomicity::OneKey,
             Some(map) if map.setting(ATOMIC_MULTIKEY) != "yes" => Atomicity::Transactions,
-            Some(map) if map.feature_level >= level::ONE_ORDER && has_own_database => Atomicity::AllKeys,
+            Some(_) if has_own_database => Atomicity::AllKeys,
             Some(_) => Atomicity::SeveralKeys,
         };
         let drawer = Drawer::new(&mut self.rng, &mut self.pipelines.last_number, atomicity);

@@ -38,9 +38,9 @@ pub(crate) fn adjust(options: Options) -> Options {
     Options { mix, replicas: options.replicas.max(3), ..options }
 }
 
-/// The level of the old folders: that of one of the releases before 0.5.0.
+/// The level of the old folders: that of one of the releases before 0.6.0.
 pub(crate) fn old_level(seed: u64) -> u16 {
-    [1, 6, 7, 8][(seed / 2 % 4) as usize]
+    [9, 1, 6, 7, 8][(seed / 2 % 5) as usize]
 }
 
 /// Gives each replica of a node the log of an older version: one entry, which the node may not know to be committed.

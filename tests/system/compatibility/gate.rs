@@ -59,13 +59,16 @@ fn an_old_cluster_serves_nothing_and_says_why_until_a_majority_has_raised_it() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let hello = Hello { feature_level: OLD_LEVEL, ..proxy_hello(Channel::Control) };
     let refused = runtime.block_on(open_link(&cluster.addresses[0].peer.to_string(), hello)).unwrap_err();
-    contains(refused.to_string(), "runs a version before 0.5.0").unwrap();
-    cluster.node(0).wait_until_it_says("runs a version before 0.5.0");
+    contains(refused.to_string(), "runs a version before 0.6.0").unwrap();
+    cluster.node(0).wait_until_it_says("runs a version before 0.6.0");
 
     // The third node stays down.
     cluster.start_node(1);
     eventually("a write", START, || contains(call_at(cluster.proxy_address, "SET k v")?, "+OK"));
     assert_eq!(cluster.map_json()["feature_level"], OLDEST_SERVED);
+    for (name, default) in [("atomic-multikey", "yes"), ("pipeline-order", "connection")] {
+        contains(cluster.client().call(&format!("CONFIG GET {name}")), default).unwrap();
+    }
 }
 
 #[test]

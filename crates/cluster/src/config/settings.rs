@@ -26,8 +26,8 @@ pub fn storable() -> impl Iterator<Item = &'static Setting> {
 }
 
 impl Config {
-    /// The settings with which a cluster forms at feature level `level`.
-    pub(crate) fn first_settings(&self, level: u16) -> SettingValues {
+    /// The settings with which a cluster forms.
+    pub(crate) fn first_settings(&self) -> SettingValues {
         let mut values = SettingValues::from([
             (MAXMEMORY.to_owned(), self.cluster.maxmemory.unwrap_or_default().to_string()),
             (
@@ -36,7 +36,6 @@ impl Config {
             ),
         ]);
         values.extend(self.settings.clone());
-        values.retain(|name, value| find(name).is_some_and(|setting| setting.level_of(value) <= level));
         values
     }
 
@@ -186,7 +185,6 @@ fn text_of(value: &DeValue<'_>) -> Result<String, String> {
 mod tests {
     use super::*;
     use crate::config::{ConfigError, LOCAL_TOML};
-    use ringfort_resp::level;
 
     fn with(lines: &str) -> Result<Config, ConfigError> {
         Config::parse(&format!("[settings]\n{lines}\n{LOCAL_TOML}"), "x.toml")
@@ -250,8 +248,8 @@ mod tests {
     #[test]
     fn a_new_cluster_gets_the_section_before_the_older_keys() {
         let config = with("maxmemory = 7\natomic-multikey = true\nprotected-mode = false").unwrap();
-        assert_eq!(config.first_settings(level::NEWEST)["atomic-multikey"], "yes");
-        assert_eq!(Vec::from_iter(config.first_settings(level::FIRST).into_values()), ["7", "noeviction"]);
+        assert_eq!(config.first_settings()["atomic-multikey"], "yes");
+        assert_eq!(config.first_settings()[MAXMEMORY], "7");
         assert!(config.maxmemory_warning().is_some() && !config.exposure().is_protected);
         let shipped = Config::parse(LOCAL_TOML, "x.toml").unwrap();
         assert!(with("").unwrap() == shipped && shipped.hash() != config.hash());

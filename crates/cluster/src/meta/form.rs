@@ -139,7 +139,6 @@ fn formed_by(config: &Config, own: Own<'_>, stores: &[(NodeId, u128)]) -> Result
     specs.sort_by(|a, b| a.id.cmp(&b.id));
     let partitions = config.first_partitions(own.workers);
     let placement = place(None, &specs, partitions, config.cluster.replicas)?;
-    let follows_nodes = own.level >= level::AUTOMATIC_RING;
     let mut next_replica = 1;
     let mut group = |nodes: &[NodeId], leader: &NodeId| {
         let seats = nodes.iter().map(|node| {
@@ -168,7 +167,8 @@ fn formed_by(config: &Config, own: Own<'_>, stores: &[(NodeId, u128)]) -> Result
             is_down: false,
             memory: n.memory,
             // Each node reports its own machine once it runs, unless this guess is right.
-            machine: (own.machine_bytes.filter(|_| follows_nodes))
+            machine: own
+                .machine_bytes
                 .map(|bytes| Machine { id: machine_id(&n.advertised_peer(), None), bytes }),
         })
         .collect();
@@ -185,7 +185,7 @@ fn formed_by(config: &Config, own: Own<'_>, stores: &[(NodeId, u128)]) -> Result
         groups,
         next_replica,
         feature_level: own.level,
-        settings: config.first_settings(own.level),
+        settings: config.first_settings(),
         moving: config.cluster.moving,
         former_nodes: Default::default(),
         planned_epoch: 1,
@@ -196,8 +196,7 @@ fn formed_by(config: &Config, own: Own<'_>, stores: &[(NodeId, u128)]) -> Result
     if let Some(value) = map.settings.insert(MAXMEMORY.to_owned(), UNKNOWN_MAXMEMORY_BYTES.to_string()) {
         map.set_maxmemory(&value);
     }
-    map.sizing_mut().are_partitions_auto =
-        follows_nodes && config.cluster.partitions.unwrap_or_default() == OrAuto::Auto;
+    map.sizing_mut().are_partitions_auto = config.cluster.partitions.unwrap_or_default() == OrAuto::Auto;
     if config.cluster.empties_lost_partitions {
         super::lost::set_at_first(&mut map);
     }
@@ -219,7 +218,7 @@ mod tests {
     }
 
     fn own(id: &NodeId) -> Own<'_> {
-        Own { id, store_id: 7, cluster_id: 99, level: 9, workers: 1, machine_bytes: None }
+        Own { id, store_id: 7, cluster_id: 99, level: level::OLDEST_SERVED, workers: 1, machine_bytes: None }
     }
 
     #[test]
@@ -229,7 +228,7 @@ mod tests {
             panic!("n1 must form")
         };
         assert_eq!((map.epoch, map.cluster_id, map.nodes[0].store_id), (1, 99, 7));
-        assert_eq!(map.feature_level, 9, "that of the oldest version among them");
+        assert_eq!(map.feature_level, level::OLDEST_SERVED, "that of the oldest version among them");
         let ids: std::collections::BTreeSet<u64> =
             map.all_groups().flat_map(|(_, g)| g.seats.iter().map(|s| s.replica)).collect();
         assert_eq!(ids.len(), 65 * 3, "replica ids are distinct");

@@ -93,7 +93,6 @@ mod tests {
     use super::*;
     use crate::meta::MetaMachine;
     use crate::samples::{library, make, sample_map};
-    use ringfort_resp::level;
 
     #[test]
     fn a_change_that_is_sent_again_is_not_made_again() {
@@ -122,7 +121,7 @@ mod tests {
         let large = Library { code: vec![1; LIBRARIES_BYTES_MAX / 6][..].into(), ..library("b", "") };
         let (made, error) = make(&mut map, Action::Append, &[library("a", ""), large]);
         assert_eq!((error.as_deref(), map.functions().libraries.len()), (Some(TOO_LARGE), 0));
-        let mut old = ClusterMap { feature_level: level::TRANSACTIONS, ..sample_map() };
+        let mut old = ClusterMap { feature_level: 5, ..sample_map() };
         assert!(change(&mut old, &made).is_err());
         assert_eq!(old, old.without_functions());
     }

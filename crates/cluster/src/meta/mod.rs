@@ -412,7 +412,9 @@ mod tests {
 
     #[test]
     fn a_change_of_the_password_is_recorded_once_every_version_knows_of_that() {
-        for (feature_level, expected) in [(level::BOUNDS - 1, None), (level::BOUNDS, Some(20))] {
+        for (feature_level, expected) in
+            [(level::BOUNDS - 1, ""), (level::BOUNDS, r#"[{"epoch":3,"at_ms":20}]"#)]
+        {
             let map = ClusterMap { feature_level, epoch: 1, ..crate::samples::sample_map() };
             let mut machine = MetaMachine { map: Some(map), pending_snapshot: None };
             for (name, at_ms) in
@@ -420,10 +422,11 @@ mod tests {
             {
                 machine.set([(name.to_owned(), "7".to_owned())].into(), at_ms).unwrap();
             }
-            let json = machine.map().unwrap().to_json();
-            let map = ClusterMap::from_json(&json).unwrap();
-            assert_eq!([1, 2, 3].map(|epoch| map.access_outdated_ms(epoch)), [expected, expected, None]);
-            assert_eq!(String::from_utf8(json).unwrap().contains("access_changes"), expected.is_some());
+            let json = String::from_utf8(machine.map().unwrap().to_json()).unwrap();
+            let changes = json
+                .split_once(r#""access_changes":"#)
+                .and_then(|(_, rest)| rest.split_inclusive(']').next());
+            assert_eq!(changes.unwrap_or_default(), expected);
         }
     }
 
@@ -559,12 +562,12 @@ mod tests {
 
     #[test]
     fn ports_of_workers_are_taken_once_every_version_knows_them() {
-        let map = ClusterMap { feature_level: level::LISTS, ..crate::samples::sample_map() };
+        let map = ClusterMap { feature_level: 4, ..crate::samples::sample_map() };
         let mut machine = MetaMachine::default();
         machine.change(Change { expected_epoch: 0, map }).unwrap();
         let (n2, ports) = (NodeId("n2".into()), Some(WorkerPorts { workers: 2, first: 7, tls_first: None }));
         assert_eq!(machine.worker_ports(&n2, ports), Err(MetaError::Malformed));
-        machine.raise(level::TRANSACTIONS).unwrap();
+        machine.raise(5).unwrap();
         assert!(machine.worker_ports(&NodeId("n9".into()), ports).is_err(), "no member");
         for (ports, epoch) in [(ports, 3), (ports, 3), (None, 4)] {
             machine.worker_ports(&n2, ports).unwrap();

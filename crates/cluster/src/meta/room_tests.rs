@@ -90,8 +90,6 @@ fn budgets_follow_the_bytes_up_to_the_memory_of_each_node() {
     sizes[0] = None;
     let unknown = budget::of_node(&map, &map.groups[0].seats[0].node, &sizes);
     assert!(unknown >= 3 * 8 * MIB, "a size that is unknown takes nothing from its nodes");
-    map.feature_level = 9;
-    assert_eq!(budgets(&map, 35, 1), (30, 120));
 }
 
 #[test]

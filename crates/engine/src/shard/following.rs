@@ -17,7 +17,7 @@ impl Group {
             || !self.is_batch_done(self.following_batch) || machine.queues().has_waiting_follow();
         if following.version() > machine.following_version() && self.raft.is_leader() && !is_proposed() {
             // The state's own level is that of its last entry, so it lags in a partition that is new or idle.
-            let body = following.encode_command(map.feature_level);
+            let body = following.encode_command();
             self.push(
                 Origin::None,
                 &Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &body },

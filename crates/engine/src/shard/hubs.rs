@@ -4,7 +4,6 @@ use super::machine::awaited::AwaitStep;
 use super::machine::{LossTimes, PartitionMachine};
 use super::{Group, Machine, Origin};
 use crate::clock::Now;
-use ringfort_resp::Rules;
 use ringfort_store::Change;
 use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::leads::LeaderTerm;
@@ -38,11 +37,6 @@ impl Group {
         let Machine::Partition(machine) = &self.machine else { return None };
         (self.raft.is_leader() && self.raft.is_own_term_applied() && !self.is_busy() && !self.is_sealed())
             .then(|| (&**machine, self.time_ms(now)))
-    }
-
-    /// Whether the level of this leader's next entries allows marks of awaited keys.
-    pub(crate) fn can_mark_keys(&self) -> bool {
-        Rules::at(self.seats.level.max(self.machine.level())).reserves_keys()
     }
 
     /// Whether any key is marked as awaited.

@@ -26,7 +26,7 @@ use super::{ENTRY_BYTES, Group, Machine, OPS_MAX, Origin};
 use admission::Admission;
 use budget::Account;
 use eviction::{Hand, Shortage};
-use ringfort_resp::{Command, level};
+use ringfort_resp::Command;
 use ringfort_store::{BloomDefaults, Evictor, ExpiredKey, MemoryLimit, Policy, Store, Thresholds};
 use ringfort_wire::distributed::Step;
 use ringfort_wire::entry::{Op, OpKind};
@@ -124,12 +124,12 @@ pub fn share(map: &ClusterMap) -> MemoryLimit {
         lfu_decay_min: word(LFU_DECAY_TIME),
         command_bytes: map.command_bytes().min(MemoryLimit::default().command_bytes.into()) as u32,
         bloom: match map.setting(BF_ERROR_RATE).parse() {
-            Ok(error) if map.feature_level >= level::BLOOM_DEFAULTS => BloomDefaults {
+            Ok(error) => BloomDefaults {
                 error_bits: f64::to_bits(error),
                 capacity: word(BF_INITIAL_SIZE),
                 expansion: word(BF_EXPANSION_FACTOR),
             },
-            _ => BloomDefaults::default(),
+            Err(_) => BloomDefaults::default(),
         },
         thresholds: Thresholds {
             hash_entries: word(HASH_MAX_LISTPACK_ENTRIES),

@@ -12,7 +12,6 @@ use super::expiry::{Deletions, Expiry};
 use super::memory::Change;
 use super::{Group, Machine};
 use crate::clock::{ClusterTime, Now, Trust};
-use ringfort_resp::level;
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::frame::clock::AHEAD_MS_MAX;
 
@@ -108,7 +107,6 @@ impl Group {
     #[inline]
     pub(super) fn is_time_ahead(&self, now: Now) -> bool {
         self.time_ms(now) > self.cluster_time.ms(now) + AHEAD_MS_MAX
-            && self.seats.level >= level::MAJORITY_CLOCK
             && matches!(self.machine, Machine::Partition(_))
             && (self.cluster_time.trust == Trust::Agreed || !self.raft.is_own_term_applied())
     }

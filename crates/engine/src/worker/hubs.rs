@@ -33,9 +33,6 @@ use std::rc::Rc;
 
 /// Time after which the next turn sends a heartbeat to the hubs, µs. An idle worker runs a turn every 100 ms.
 const HEARTBEAT_US: u64 = 150_000;
-/// How long receipts keep naming a hub that detached with subscriptions, µs. By then it has disconnected its
-/// subscribers itself.
-const DEPARTED_US: u64 = 20_000_000;
 
 /// The path by which events reach a hub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -151,9 +148,6 @@ impl AttachedHubs {
 #[derive(Debug, Default)]
 pub(super) struct HubService {
     hubs: AttachedHubs,
-    /// Hubs that detached with subscriptions, each with the time (µs) until which it counts as missing every
-    /// publication.
-    departed: BTreeMap<u64, u64>,
     blocking: blocking::Blocking,
     topics: topics::Topics,
     events: events::KeyspaceEvents,
@@ -191,9 +185,9 @@ impl HubService {
             self.take_order_request(route, request);
             return Ok(());
         }
-        self.remove_forgotten(ports.now_us);
+        self.remove_forgotten();
         if let HubRequest::Attach { hub, serial, is_foreign } = *request {
-            self.attach(route, hub, serial, is_foreign, ports.now_us);
+            self.attach(route, hub, serial, is_foreign);
         }
         let Some(&hub_key) = self.hubs.by_route.get(&route) else { return Ok(()) };
         match *request {
@@ -208,9 +202,7 @@ impl HubService {
             HubRequest::Track { .. } | HubRequest::Untrack { .. } | HubRequest::Probe { .. } => {
                 self.handle_cache_request(hub_key, request, ports)
             }
-            HubRequest::Resume { partition, leader_term, receipts } => {
-                self.resume(hub_key, partition, leader_term, receipts, ports)
-            }
+            HubRequest::Resume { .. } => {}
             HubRequest::Publish { .. } => self.queue_publication(hub_key, request, ports),
             HubRequest::Count { question, part: RECEIVERS, topic, name } => {
                 let count = self.topics.find(topic, name, &mut Vec::new());
@@ -244,12 +236,12 @@ impl HubService {
         }
     }
 
-    fn attach(&mut self, route: HubRoute, hub: u64, serial: u64, is_foreign: bool, now_us: u64) {
-        self.detach(route, now_us);
+    fn attach(&mut self, route: HubRoute, hub: u64, serial: u64, is_foreign: bool) {
+        self.detach(route);
         match self.hubs.find(hub) {
             // An `Attach` left over from a broken link may be read after that of the link which replaced it.
             Some((_, other)) if serial < other.serial => return,
-            Some((_, other)) => self.detach(other.route, now_us),
+            Some((_, other)) => self.detach(other.route),
             None => {}
         }
         let attached = AttachedHub {
@@ -268,7 +260,6 @@ impl HubService {
     fn sync(&mut self, hub_key: u64, serial: u64, ports: &mut PortTable) {
         let Some(state) = self.hubs.attached.get_mut(hub_key) else { return };
         let (route, is_first) = (state.route, !std::mem::replace(&mut state.is_listening, true));
-        self.departed.remove(&state.hub);
         if is_first {
             self.leader_states.values_mut().for_each(|leader| leader.lost_runs.repeat());
         }
@@ -290,13 +281,10 @@ impl HubService {
     }
 
     /// Detaches the hub at `route`, and drops its subscriptions, wait entries and tracked keys.
-    pub(super) fn detach(&mut self, route: HubRoute, now_us: u64) {
+    pub(super) fn detach(&mut self, route: HubRoute) {
         let Some(key) = self.hubs.by_route.remove(&route) else { return };
         let Some(attached) = self.hubs.attached.remove(key) else { return };
         self.blocking.remove_hub(key);
-        if !attached.subscriptions.is_empty() {
-            self.departed.insert(attached.hub, now_us + DEPARTED_US);
-        }
         self.events.forget(key);
         self.caches.forget(key);
         for (id, (topic, name)) in attached.subscriptions {
@@ -304,9 +292,9 @@ impl HubService {
         }
     }
 
-    fn remove_forgotten(&mut self, now_us: u64) {
+    fn remove_forgotten(&mut self) {
         while let Some(route) = self.hubs.forgotten.pop() {
-            self.detach(route, now_us);
+            self.detach(route);
         }
     }
 
@@ -326,9 +314,8 @@ impl HubService {
         if self.heartbeat_us + HEARTBEAT_US <= now_us {
             self.heartbeat_us = now_us;
             self.hubs.broadcast(&HubEvent::Beat {}, ports);
-            self.departed.retain(|_, until_us| now_us < *until_us);
         }
-        self.remove_forgotten(now_us);
+        self.remove_forgotten();
         for (&to, outbox) in self
             .hubs
             .outboxes

@@ -28,7 +28,7 @@ const USAGE_AGE_MAX: u8 = 100;
 /// The factor by which announcements are rarer and last longer in a large cluster, where each goes to many nodes. Their end only
 /// shows a silent leader without a successor.
 pub(super) fn slowness(map: &ClusterMap) -> u8 {
-    if map.rules().follows_nodes() { (map.nodes.len() / 8).clamp(1, 5) as u8 } else { 1 }
+    (map.nodes.len() / 8).clamp(1, 5) as u8
 }
 
 /// The known leader of each partition, shared by a node's workers.

@@ -57,7 +57,7 @@ impl Case {
     /// The lowest feature level that has the case's types.
     pub(super) fn level_min(&self) -> u16 {
         let is_newer = ["json.", "bf.", "@document", "@filter"].iter().any(|part| self.line.contains(part));
-        if is_newer { level::JSON_AND_BLOOM } else { level::FIRST }
+        if is_newer { 9 } else { level::FIRST }
     }
 
     pub(super) fn prepare(&self, data: &mut Data) -> Prepared {

@@ -31,7 +31,7 @@ const NOT_ENCRYPTED: &str = "the link is not encrypted, although there is a peer
 ///
 /// # Errors
 /// The name has no known address, or no address works. A [refusal](crate::peer::is_refusal) takes precedence over other
-/// errors. A node older than 0.5.0 counts as one.
+/// errors. A node older than 0.6.0 counts as one.
 pub async fn connect_within(
     time: Duration,
     address: &str,

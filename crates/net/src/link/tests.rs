@@ -210,7 +210,7 @@ fn a_caller_refuses_a_node_older_than_the_served_level() {
             incoming.accept(&ack(level::OLDEST_SERVED - 1)).await
         };
         let (caller, _link) = tokio::join!(call(address), old_node);
-        assert_refused(caller, "node n2 runs a version before 0.5.0");
+        assert_refused(caller, "node n2 runs a version before 0.6.0");
     });
 }
 

@@ -1,7 +1,6 @@
 //! Delays the reply to a change of the users or functions until no process can use the old ones.
 
 use super::reports::{NodeProgress, Poll};
-use crate::access_lease::needs_lease;
 use core::time::Duration;
 use ringfort_session::access_lease::{AccessReport, LEASE_US, holds_everywhere};
 use ringfort_wire::hello::Hello;
@@ -15,8 +14,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 const NOT_EVERYWHERE: &str = "ERR outcome unknown: the change is stored, but so many nodes have not confirmed it that they \
                               could serve clients without it. Repeat it when they are back";
 
-/// Waits until every process has the users, access settings and functions of `map`, or has lost its lease. Below the feature
-/// level of leases it returns at once.
+/// Waits until every process has the users, access settings and functions of `map`, or has lost its lease.
 ///
 /// # Errors
 /// The text of the error reply.
@@ -26,7 +24,7 @@ pub async fn wait_until_everywhere(
     secret: Option<&PeerSecret>,
 ) -> Result<(), String> {
     let epoch = map.access_epoch();
-    if !needs_lease(map) || epoch == 0 {
+    if epoch == 0 {
         return Ok(());
     }
     let judge = |nodes: &[NodeProgress<AccessReport>]| {

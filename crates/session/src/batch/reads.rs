@@ -11,7 +11,7 @@
 use super::{Entry, Kind, gap};
 use crate::session::Handed;
 use crate::{Host, PIPELINE_MAX, Session, Slots, Ticket};
-use ringfort_resp::{ErrorClass, level};
+use ringfort_resp::ErrorClass;
 use ringfort_ring::Slot;
 use std::collections::BTreeMap;
 
@@ -34,17 +34,6 @@ pub enum Freshness {
     Torn,
 }
 
-/// Which reads may share a run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Members {
-    /// All reads, which ask for their versions.
-    Any,
-    /// Below the feature level that has versions: those of one slot, as [`Entry`] names it.
-    InSlot { slots: Slots, unsharded: u8 },
-    /// Below that level and under the order `key`: those that are not split.
-    Unsplit,
-}
-
 /// The reads that the host has.
 #[derive(Debug)]
 pub(super) struct Run {
@@ -54,7 +43,6 @@ pub(super) struct Run {
     limit: usize,
     /// The position of the run's first entry.
     first: usize,
-    members: Members,
     /// Whether the parts of a split read must fit together.
     is_atomic: bool,
     /// The number of reads behind a cut whose replies have yet to arrive.
@@ -65,42 +53,22 @@ pub(super) struct Run {
 
 impl Default for Run {
     fn default() -> Self {
-        Self {
-            room: 0,
-            limit: PIPELINE_MAX,
-            first: 0,
-            members: Members::Any,
-            is_atomic: false,
-            stale: 0,
-            timeouts: BTreeMap::new(),
-        }
+        Self { room: 0, limit: PIPELINE_MAX, first: 0, is_atomic: false, stale: 0, timeouts: BTreeMap::new() }
     }
 }
 
 impl Run {
-    /// Starts a run with the read at `position`. The run admits nothing if that read must go alone.
-    pub(super) fn begin(&mut self, first: &Entry, position: usize, is_ordered: bool, host: &dyn Host) {
-        let has_versions = host.map().is_some_and(|map| map.feature_level >= level::ONE_ORDER);
-        self.members = match (has_versions, is_ordered) {
-            (true, _) => Members::Any,
-            (false, true) => Members::InSlot { slots: first.slots, unsharded: first.unsharded },
-            (false, false) => Members::Unsplit,
-        };
+    /// Starts a run with the read at `position`.
+    pub(super) fn begin(&mut self, position: usize, host: &dyn Host) {
         self.first = position;
         self.is_atomic = host.is_multikey_atomic();
-        self.room = if has_versions || matches!(first.slots, Slots::One(_)) { self.limit } else { 0 };
+        self.room = self.limit;
     }
 
     /// Whether a command may be sent beside the reads of this run.
     #[inline]
     pub(super) fn admits(&self, next: &Entry) -> bool {
-        self.room != 0
-            && next.kind.is_read()
-            && match self.members {
-                Members::Any => true,
-                Members::InSlot { slots, unsharded } => next.slots == slots && next.unsharded == unsharded,
-                Members::Unsplit => matches!(next.slots, Slots::One(_)),
-            }
+        self.room != 0 && next.kind.is_read()
     }
 
     /// Whether the host has no read that must be sent again.
@@ -140,7 +108,7 @@ impl Session {
             batch.reads.widen();
             batch.is_closed = true;
         }
-        handed.with_version(batch.reads.members == Members::Any)
+        handed.with_version()
     }
 
     /// Whether the host still has the read with this ticket, although it will be sent again.

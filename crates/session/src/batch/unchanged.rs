@@ -5,7 +5,7 @@
 
 use super::{Entry, Kind};
 use crate::{Host, Session, Slots, Ticket};
-use ringfort_resp::{Command, CommandSpec, level};
+use ringfort_resp::{Command, CommandSpec};
 use ringfort_wire::request::NEEDS_LOG;
 
 /// The credit from which writes are tried as reads. Each write that seems to have changed nothing adds 1.
@@ -55,15 +55,12 @@ impl Session {
         slots: Slots,
         host: &dyn Host,
     ) -> bool {
-        // A cache answers a write to a lost partition at once, but would let this read wait.
-        let is_possible = |map: &ringfort_wire::ClusterMap| {
-            map.feature_level >= level::ONE_ORDER && !map.empties_lost_partitions()
-        };
         self.batch.credit.allows(spec)
             && (spec.command != Command::Set || matches!(args, 4 | 6))
             && matches!(slots, Slots::One(_))
             && self.connection.is_batched()
-            && host.map().is_some_and(is_possible)
+            // A cache answers a write to a lost partition at once, but would let this read wait.
+            && host.map().is_some_and(|map| !map.empties_lost_partitions())
     }
 
     /// Raises the credit if a write has a reply that mostly means that nothing has changed.

@@ -4,16 +4,12 @@
 //! off learns of a change late. So a login without an [access lease](crate::access_lease) is provisional: until the lease is
 //! back, each new map must accept it too.
 //!
-//! Below the feature level of leases, each connection records when it was admitted, the map records when passwords changed,
-//! and the process compares the two when it gets that map. The times come from different machines. A change therefore takes
-//! effect [`CLOCK_SKEW_MAX_MS`] after its log time, and is answered only after as long again (Spanner's commit wait).
-//!
 //! # Invariants
 //! - Admissions and the check of all connections happen under one lock and by the process's newest map. So a worker whose own
 //!   map is a moment behind cannot admit a connection that the check has passed already.
 //! - A connection [is current](Admission::is_current) only while its session has its user's newest rights.
 
-use super::{Clients, NO_LEASE_NEEDED, Record};
+use super::{Clients, Record};
 use crate::protected_mode;
 use core::sync::atomic::AtomicBool;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
@@ -22,9 +18,6 @@ use ringfort_wire::ClusterMap;
 use ringfort_wire::acl::{DEFAULT_USER, OPEN_LINE, PasswordHash, Rights, User, restrictions_without};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
-
-/// How far the clocks of two machines may differ without an error in who is revoked, ms. NTP keeps them within a few ms.
-pub const CLOCK_SKEW_MAX_MS: u64 = 250;
 
 /// The process-wide state of admissions.
 #[derive(Debug, Default)]
@@ -85,23 +78,10 @@ struct Login {
 /// What shows whether a login has preceded a change of its password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Basis {
-    /// It has, because the port had a lease.
+    /// It has, because the port had a lease, or needs none.
     Confirmed,
     /// Nothing does, because the port had none at this time of the workers' clock.
     Provisional(u64),
-    /// The time of the login, ms since 1970, on a port that needs no lease.
-    Time(u64),
-}
-
-impl Basis {
-    /// Whether the login may have followed a change that took effect at `effective_ms`.
-    fn may_follow(self, effective_ms: u64) -> bool {
-        match self {
-            Self::Confirmed => false,
-            Self::Provisional(_) => true,
-            Self::Time(since_ms) => since_ms >= effective_ms,
-        }
-    }
 }
 
 /// What a connection asks to be admitted by.
@@ -136,27 +116,16 @@ impl Clients {
     }
 
     /// Admits a connection if its claim holds by `map`, or by the process's map if that is newer. Returns whether it does.
-    pub(crate) fn admit(
-        &self,
-        record: &Record,
-        claim: Claim<'_>,
-        map: &ClusterMap,
-        now_ms: u64,
-        now_us: u64,
-    ) -> bool {
+    pub(crate) fn admit(&self, record: &Record, claim: Claim<'_>, map: &ClusterMap, now_us: u64) -> bool {
         // Hash before the lock is taken: a password may be long.
         let login = Login::parts(claim);
         let mut access = self.follow_access(map);
-        access.admit(record, claim, login, self.basis(now_ms, now_us))
+        access.admit(record, claim, login, self.basis(now_us))
     }
 
-    /// The basis of a login at this time of day and of the workers' clock. The caller holds the lock of the admissions.
-    fn basis(&self, now_ms: u64, now_us: u64) -> Basis {
-        match self.lease.until_us() {
-            NO_LEASE_NEEDED => Basis::Time(now_ms),
-            until_us if now_us < until_us => Basis::Confirmed,
-            _ => Basis::Provisional(now_us),
-        }
+    /// The basis of a login at this time of the workers' clock. The caller holds the lock of the admissions.
+    fn basis(&self, now_us: u64) -> Basis {
+        if now_us < self.lease.until_us() { Basis::Confirmed } else { Basis::Provisional(now_us) }
     }
 
     /// Confirms the provisional logins from before the end of a new lease, whose map has accepted them.
@@ -170,7 +139,7 @@ impl Clients {
                 match *basis {
                     Basis::Provisional(at_us) if at_us < until_us => *basis = Basis::Confirmed,
                     Basis::Provisional(_) => access.has_provisional = true,
-                    Basis::Confirmed | Basis::Time(_) => {}
+                    Basis::Confirmed => {}
                 }
             }
         }
@@ -184,10 +153,10 @@ impl Clients {
 
     /// Authenticates a new connection if no password is set. As in Redis, it then stays authenticated even if a
     /// password is set before its first command.
-    pub(super) fn admit_if_open(&self, record: &Record, accepted_ms: u64, now_us: u64) {
+    pub(super) fn admit_if_open(&self, record: &Record, now_us: u64) {
         let mut access = self.admissions.access.lock();
         if !self.are_admissions_suspended() {
-            access.admit(record, Claim::Open, Login::parts(Claim::Open), self.basis(accepted_ms, now_us));
+            access.admit(record, Claim::Open, Login::parts(Claim::Open), self.basis(now_us));
         }
     }
 
@@ -197,10 +166,8 @@ impl Clients {
         if access.epoch >= map.epoch && !access.accounts.is_empty() {
             return access;
         }
-        let outdated_ms = map.access_outdated_ms(access.epoch);
         if access.follow(map) {
-            let effective_ms = outdated_ms.map_or(u64::MAX, |at_ms| at_ms.saturating_add(CLOCK_SKEW_MAX_MS));
-            self.check_connections(&access, effective_ms);
+            self.check_connections(&access);
         }
         access
     }
@@ -210,9 +177,8 @@ impl Clients {
         drop(self.follow_access(map));
     }
 
-    /// Gives each connection its user's new rights. Revokes those that may have been admitted from `effective_ms` on, and would not
-    /// be admitted now.
-    fn check_connections(&self, access: &Access, effective_ms: u64) {
+    /// Gives each connection its user's new rights. Revokes the provisional logins that would not be admitted now.
+    fn check_connections(&self, access: &Access) {
         let mut revoked = 0;
         for record in self.records() {
             let (admission, mut slot) = (&record.admission, record.admission.login.lock());
@@ -221,7 +187,7 @@ impl Clients {
             match account.filter(|account| account.created_epoch == login.account.created_epoch) {
                 None => admission.end(&mut slot, &admission.is_expelled),
                 Some(account)
-                    if login.basis.may_follow(effective_ms)
+                    if login.basis != Basis::Confirmed
                         && !access.accepts(account, login.password, &record) =>
                 {
                     let is_default = account.name == DEFAULT_USER;

@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use ringfort_wire::ClusterMap;
 use std::collections::BTreeSet;
 
-/// The end of the lease of a port that needs none: that of a single server, or below the feature level of leases.
-pub const NO_LEASE_NEEDED: u64 = u64::MAX;
+/// The end of the lease of a port that needs none: that of a single server.
+pub(super) const NO_LEASE_NEEDED: u64 = u64::MAX;
 
 /// The state of a port's lease, as its shell publishes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

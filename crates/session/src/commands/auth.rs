@@ -114,13 +114,7 @@ impl Connection {
 
     /// Admits the connection and fetches its rights. Returns `false` if `map`, or a newer one of the process, refuses it.
     fn claim(&mut self, claim: Claim<'_>, map: &ClusterMap) -> bool {
-        self.clients.all().admit(
-            &self.record,
-            claim,
-            map,
-            self.clients.wall_us() / 1000,
-            self.clients.now_us(),
-        ) && self.follow_user()
+        self.clients.all().admit(&self.record, claim, map, self.clients.now_us()) && self.follow_user()
     }
 }
 

@@ -4,7 +4,7 @@
 
 use crate::clients::Clients;
 use crate::connection::integer;
-use crate::dispatch::distributed::{has_one_order, needs_keys_together};
+use crate::dispatch::distributed::needs_keys_together;
 use crate::session::Next;
 use crate::session::hub_ops::HubOp;
 use crate::{Args, Host, Session, Slots, encode_command};
@@ -214,7 +214,7 @@ impl Session {
             return None;
         }
         // XREAD reads all its streams at one moment.
-        let is_atomic_read = spec.command == Command::XRead && shape.is_some() && has_one_order(host);
+        let is_atomic_read = spec.command == Command::XRead && shape.is_some() && host.is_multikey_atomic();
         let is_distributed = slots == Slots::Many && (is_atomic_read || needs_keys_together(spec.command));
         if is_distributed && shape.as_ref().is_none_or(|(.., timeout)| *timeout == Timeout::AtOnce) {
             self.batch.require();

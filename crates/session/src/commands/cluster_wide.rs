@@ -6,7 +6,7 @@ use crate::cluster_queries::{Query, QueryOutcome, Waiter};
 use crate::connection::{Connection, text};
 use crate::events::{Event, EventKind, Sender, shortened};
 use crate::{Args, Host, Mode, Session, Ticket};
-use ringfort_resp::{CommandSpec, ReplyWriter, level};
+use ringfort_resp::{CommandSpec, ReplyWriter};
 use std::sync::{Arc, OnceLock};
 
 /// The command for whose answers a session waits.
@@ -50,7 +50,7 @@ impl Connection {
             || spec.name == "client|kill" && mode == Mode::Proxy)
             && clients.standalone.get().is_none()
             && clients.cluster_queries().port_id().is_some()
-            && host.map().is_some_and(|map| map.feature_level >= level::CLUSTER_CLIENTS)
+            && host.map().is_some()
     }
 }
 

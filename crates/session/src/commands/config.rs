@@ -126,7 +126,6 @@ fn change_settings(
     if pairs.is_empty() {
         return Ok(None);
     }
-    let map = host.map().ok_or(crate::session::NO_MAP)?;
-    let pairs = settings::of_level(pairs, map.feature_level)?;
-    Ok((!pairs.is_empty()).then_some(MetaChange::Set(pairs)))
+    host.map().ok_or(crate::session::NO_MAP)?;
+    Ok(Some(MetaChange::Set(pairs)))
 }

@@ -5,17 +5,12 @@
 
 use crate::dispatch::Dispatch;
 use crate::{Args, ClientCommand, Host, Slots};
-use ringfort_resp::{Command, CommandSpec, Scope, level, sort_leaves_slot};
+use ringfort_resp::{Command, CommandSpec, Scope, sort_leaves_slot};
 use ringfort_ring::ImpliedTags;
 
 /// Whether the host can execute a transaction over several slots.
 pub(crate) fn can_distribute(host: &dyn Host) -> bool {
     host.my_node().is_none()
-}
-
-/// Whether commands on all keys take effect at one moment, as those on several keys do.
-pub(crate) fn has_one_order(host: &dyn Host) -> bool {
-    host.is_multikey_atomic() && host.map().is_some_and(|map| map.feature_level >= level::ONE_ORDER)
 }
 
 /// Whether a command without keys is a flush or a swap that must take effect in all partitions at once. That stops all
@@ -26,7 +21,7 @@ pub(crate) fn flushes_at_once(spec: &CommandSpec, host: &dyn Host) -> bool {
         Command::SwapDb => true,
         // A feed sends a flush as one command.
         Command::FlushDb | Command::FlushAll => {
-            has_one_order(host) || host.map().is_some_and(|map| map.has_feed())
+            host.is_multikey_atomic() || host.map().is_some_and(|map| map.has_feed())
         }
         _ => false,
     }
@@ -50,7 +45,7 @@ pub(crate) fn needs_order(dispatch: &Dispatch, args: Args<'_>, host: &dyn Host) 
         Dispatch::Host(spec, Slots::Many) => !is_split(spec, args, host),
         Dispatch::Host(spec, Slots::None) if can_distribute(host) => {
             matches!(spec.command, Command::Keys | Command::DbSize | Command::RandomKey)
-                && has_one_order(host)
+                && host.is_multikey_atomic()
         }
         _ => false,
     }

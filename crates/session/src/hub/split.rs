@@ -182,7 +182,7 @@ impl Hub {
         self.changes.iter_mut().for_each(|change| change.split(factor));
         self.unconfirmed = Default::default();
         self.deliveries.split(factor);
-        self.split_publications(factor);
+        self.split_publications();
         self.events.start_after(map.partitions, first_index(*incarnation));
         self.waits.split(map.partitions);
         self.split_caches();

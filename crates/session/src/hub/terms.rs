@@ -7,8 +7,7 @@
 //! - a whole term was missed;
 //! - nothing was received from any leader for [`LAPSE_US`];
 //! - a term ends without `Farewell`. Its leader may have acknowledged messages that it never sent, and their publishers may
-//!   have failed with it;
-//! - a publisher has a [receipt](super::pubsub::publications) for a message that never arrived.
+//!   have failed with it.
 
 use super::pubsub::subscribed_names::{EVERYWHERE, SubscribedName};
 use super::split::Factor;

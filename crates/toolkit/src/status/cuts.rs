@@ -30,8 +30,8 @@ mod tests {
         nodes[1].state = NodeState::Up;
         assert!(problems(&nodes).concat().starts_with("n1 cannot reach n2:"));
         nodes[1].is_replaced = true;
-        assert!(health::problems(&nodes, &[], true, 9).concat().starts_with("n2 runs, but counts as down"));
-        nodes[1].feature_level = Some(8);
+        assert!(health::problems(&nodes, &[], true, 10).concat().starts_with("n2 runs, but counts as down"));
+        nodes[1].feature_level = Some(9);
         assert!(problems(&nodes).is_empty(), "the network is blamed for a version");
     }
 }

@@ -647,7 +647,7 @@ pub(super) mod tests {
         let groups: Vec<_> = groups.iter().map(group).collect();
         serde_json::from_value(json!({
             "id": id, "state": "up", "store_id": "s", "workers": 1, "commands_per_s": 12_500, "term_meta": 1, "groups": groups,
-            "version": "0.5.0", "feature_level": 9, "epoch": 7,
+            "version": "0.6.0", "feature_level": 10, "epoch": 7,
         }))
         .expect("the shape of RINGFORT NODE")
     }
@@ -718,7 +718,7 @@ pub(super) mod tests {
                    "state": "up", "drained": false, "leaders": 2, "replicas": 16, "keys": 1203, "bytes": 2406, "ops_per_second": 12_500, "busy_percent": null,
                    "lag": 0, "is_replaced": false, "budget_bytes": null, "is_memory_full": false,
                    "is_disk_full": false, "is_disk_slow": false,
-                   "version": "0.5.0", "feature_level": 9, "proxy_level": null})
+                   "version": "0.6.0", "feature_level": 10, "proxy_level": null})
         );
         assert_eq!(status["nodes"][1]["state"], "down");
         assert_eq!(status["nodes"][1]["problem"], "connection refused");

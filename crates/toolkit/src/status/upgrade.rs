@@ -68,7 +68,7 @@ impl Upgrade {
             Self::Waits(who) => Some(format!("the new version is not everywhere yet: {}", who.join(", "))),
             Self::TooOld(too_old) => Some(too_old.to_string()),
             Self::LeftBehind(node) => Some(format!(
-                "node {node} runs a version before 0.5.0, which the other nodes refuse: restart it with their version"
+                "node {node} runs a version before 0.6.0, which the other nodes refuse: restart it with their version"
             )),
         }
     }
@@ -94,9 +94,9 @@ mod tests {
     use super::*;
     use crate::status::sample;
 
-    /// Returns the upgrade state of a cluster at level 9, given the levels that each node and its proxies support.
+    /// Returns the upgrade state of a cluster at level 10, given the levels that each node and its proxies support.
     fn upgrade(known: [(Option<u16>, Option<u16>); 2]) -> Upgrade {
-        let mut status = Status { feature_level: 9, ..sample() };
+        let mut status = Status { feature_level: 10, ..sample() };
         for (node, (known, proxy)) in status.nodes.iter_mut().zip(known) {
             node.state = if known.is_some() { NodeState::Up } else { NodeState::Down };
             node.version = known.map(|level| format!("0.{level}.0"));
@@ -107,27 +107,27 @@ mod tests {
 
     #[test]
     fn an_upgrade_is_ready_when_every_node_and_every_proxy_knows_a_newer_level() {
-        assert_eq!(upgrade([(Some(9), None), (Some(9), Some(9))]), Upgrade::Done);
-        assert_eq!(upgrade([(Some(9), Some(10)), (None, None)]), Upgrade::Done, "nobody knows more");
-        assert_eq!(upgrade([(Some(10), None), (Some(11), Some(10))]), Upgrade::Ready(10));
-        assert_eq!(upgrade([(Some(11), None), (Some(11), Some(10))]), Upgrade::Ready(10));
+        assert_eq!(upgrade([(Some(10), None), (Some(10), Some(10))]), Upgrade::Done);
+        assert_eq!(upgrade([(Some(10), Some(11)), (None, None)]), Upgrade::Done, "nobody knows more");
+        assert_eq!(upgrade([(Some(11), None), (Some(12), Some(11))]), Upgrade::Ready(11));
+        assert_eq!(upgrade([(Some(12), None), (Some(12), Some(11))]), Upgrade::Ready(11));
         let waits = |known| upgrade(known).sentence().expect("something is to be done");
-        assert!(waits([(Some(10), None), (Some(9), None)]).ends_with("yet: n2 runs version 0.9.0"));
-        assert!(waits([(Some(10), None), (None, None)]).ends_with("yet: n2 is down"));
+        assert!(waits([(Some(11), None), (Some(10), None)]).ends_with("yet: n2 runs version 0.10.0"));
+        assert!(waits([(Some(11), None), (None, None)]).ends_with("yet: n2 is down"));
         assert!(
-            waits([(Some(10), Some(10)), (Some(10), Some(9))]).ends_with("a proxy runs an older version")
+            waits([(Some(11), Some(11)), (Some(11), Some(10))]).ends_with("a proxy runs an older version")
         );
     }
 
     #[test]
     fn a_node_before_the_served_level_is_named() {
         let sentence =
-            upgrade([(Some(10), None), (Some(8), None)]).sentence().expect("something is to be done");
-        assert!(sentence.starts_with("node n2 runs a version before 0.5.0"), "{sentence}");
+            upgrade([(Some(11), None), (Some(9), None)]).sentence().expect("something is to be done");
+        assert!(sentence.starts_with("node n2 runs a version before 0.6.0"), "{sentence}");
         assert!(sentence.ends_with("restart it with their version"), "{sentence}");
 
-        let mut unraised = Status { feature_level: 8, ..sample() };
-        unraised.nodes[0].feature_level = Some(8);
+        let mut unraised = Status { feature_level: 9, ..sample() };
+        unraised.nodes[0].feature_level = Some(9);
         assert!(matches!(Upgrade::of(&unraised), Upgrade::TooOld(_)));
     }
 }

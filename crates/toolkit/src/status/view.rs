@@ -197,7 +197,7 @@ mod tests {
 
     fn sample() -> Status {
         let (map, answers) = two_nodes_one_down();
-        Status { feature_level: 9, ..merge(&map, answers).unwrap() }
+        Status { feature_level: 10, ..merge(&map, answers).unwrap() }
     }
 
     #[test]
@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn people_see_leaderless_partitions_and_dead_nodes() {
         let expected = "\
-cluster demo  epoch 7, 2 nodes, version 0.5.0, level 9
+cluster demo  epoch 7, 2 nodes, version 0.6.0, level 10
 14 of 16 partitions have no leader, 2 have fewer than 2 of 2 replicas
 
 problems

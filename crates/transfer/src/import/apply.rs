@@ -165,7 +165,7 @@ impl<'a> Applier<'a> {
         for StreamCommand { database, actions, .. } in &mut commands {
             actions.retain(|action| is_imported(&live.filter, *database, action));
             if let Some(modules) = self.modules {
-                let refusals = modules.translate(actions, live.loader.feature_level);
+                let refusals = modules.translate(actions);
                 // From the cut-over on, commands are only counted.
                 refusals
                     .iter()
@@ -193,7 +193,7 @@ impl<'a> Applier<'a> {
     fn refuse(&self, Refusal { write, cause }: &Refusal) -> anyhow::Result<()> {
         match cause {
             Cause::OtherMeaning => self.live.need_whole_value(&format!("{write} {cause}")),
-            Cause::LongNumber | Cause::FeatureLevel => self.live.skip(&format!("{write} {cause}")),
+            Cause::LongNumber => self.live.skip(&format!("{write} {cause}")),
         }
     }
 

@@ -148,7 +148,6 @@ fn tolerance(live: &Live<'_>) -> Tolerance {
     Tolerance { missing: live.left_out.keys.load(SeqCst), has_own_data: live.args.load.merge }
 }
 
-/// Uses DBSIZE, because INFO of version 0.5 shows no keys instead of an error while a partition is away.
 fn count_cluster(live: &Live<'_>, timeout: Duration) -> anyhow::Result<KeyCounts> {
     let databases: Vec<u8> = databases_in(live.cluster.databases()).collect();
     let mut commands = Vec::new();

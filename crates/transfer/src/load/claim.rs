@@ -228,8 +228,8 @@ pub(super) fn check_rights(leaders: &Leaders) -> anyhow::Result<()> {
     let checked = Registry::of(leaders.addresses()).current_map().and_then(|map| wait_for_partitions(&map));
     checked.map_err(|error| match error.downcast_ref() {
         Some(AccessDenied::NotPermitted) => anyhow::anyhow!(
-            "the user needs +ringfort|import and +ringfort|backup to keep clients away during the load, and on nodes of \
-             version 0.5 also %R~*; `ringfort restore --missing` works without them"
+            "the user needs +ringfort|import and +ringfort|backup to keep clients away during the load; \
+             `ringfort restore --missing` works without them"
         ),
         _ => error,
     })

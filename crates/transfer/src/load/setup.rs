@@ -12,7 +12,6 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
 use ringfort_cluster::config::settings::SettingValues;
-use ringfort_resp::level;
 use ringfort_toolkit::access::client::{CHANGE_TIMEOUT, Client};
 use ringfort_toolkit::process::pause;
 use ringfort_toolkit::settings::{self, SettingChange, compare, connect_to_newest};
@@ -71,8 +70,7 @@ impl Loader<'_> {
             // This changes nothing, but shows a missing right before any key is deleted.
             client.call(&["CONFIG", "SET", "save", ""])?;
             let refusals;
-            (changes.settings, refusals) =
-                compare(wanted, &present_settings(&mut client, status)?, status.feature_level);
+            (changes.settings, refusals) = compare(wanted, &present_settings(&mut client, status)?);
             refusals.iter().for_each(|refusal| progress.warn(refusal));
             changes.settings.iter().filter_map(memory_warning).for_each(|warning| progress.warn(&warning));
         } else if let Some(wanted) = &setup.settings {
@@ -213,7 +211,7 @@ pub(crate) fn list_settings(
 ) {
     // The table of settings has no limit, but a cluster forms with that of its config file.
     let defaults = SettingValues::from([(MAXMEMORY.to_owned(), AUTO.to_owned())]);
-    let (changes, refusals) = compare(wanted, present.unwrap_or(&defaults), level::NEWEST);
+    let (changes, refusals) = compare(wanted, present.unwrap_or(&defaults));
     refusals.iter().for_each(|refusal| progress.warn(refusal));
     // Without a limit the nodes could run out of memory, so that is never advised.
     for change in changes.iter().filter(|change| change.name != MAXMEMORY || change.to != "0") {

@@ -58,8 +58,8 @@ pub(super) struct Room {
     pub(super) thresholds: Thresholds,
     /// Each partition's nodes, and the bytes that it keeps.
     partitions: Vec<(Vec<NodeId>, u64)>,
-    /// The rooms that bound the budgets; `None` below the feature level at which those follow the bytes.
-    ceilings: Option<Rooms>,
+    /// The rooms that bound the budgets.
+    ceilings: Rooms,
 }
 
 /// The bytes that a node would hold.
@@ -218,7 +218,7 @@ impl Room {
                 Some(_) => map.capacity().map_or(status.maxmemory_bytes, |capacity| capacity.bytes),
                 None => number(MAXMEMORY)?,
             },
-            ceilings: map.rules().follows_nodes().then_some(ceilings),
+            ceilings,
             is_evicting: text("maxmemory-policy") != Some("noeviction"),
             is_limit_new: changed.keys().any(|name| name.starts_with("maxmemory")),
             thresholds,
@@ -238,8 +238,7 @@ impl Room {
     /// A node would exceed its budget.
     pub(super) fn admit(&self, sizes: &Sizes, progress: &Progress) -> anyhow::Result<()> {
         let Some((node, Load { kept, added, budget })) = self.fullest(sizes) else { return Ok(()) };
-        if kept + added > budget && self.ceilings.as_ref().and_then(|rooms| rooms.get(node)) == Some(&budget)
-        {
+        if kept + added > budget && self.ceilings.get(node) == Some(&budget) {
             let (held, room) = (bytes(kept + added), bytes(budget));
             anyhow::bail!(
                 "the keys do not fit: {node} would hold {held}, and has room for {room}; add memory or nodes"
@@ -266,24 +265,19 @@ impl Room {
 
     /// Among the nodes that get keys, returns the one that would use the most of its budget. `None` without a limit.
     fn fullest(&self, sizes: &Sizes) -> Option<(&NodeId, Load)> {
-        let share = self.maxmemory.div_ceil(self.partitions.len().max(1) as u64);
         let mut loads: BTreeMap<&NodeId, Load> = BTreeMap::new();
         for ((nodes, kept), added) in self.partitions.iter().zip(&sizes.bytes) {
             for node in nodes {
                 let load = loads.entry(node).or_default();
                 (load.kept, load.added) = (load.kept + kept, load.added + added);
-                load.budget =
-                    if sizes.tags.is_sharded() { load.budget.saturating_add(share) } else { self.maxmemory };
             }
         }
-        if let Some(ceilings) = self.ceilings.as_ref().filter(|_| self.maxmemory != 0) {
-            // Each node gets the part of the limit that it has of the data.
-            let total = self.partitions.iter().map(|(_, kept)| kept).sum::<u64>() + sizes.total();
-            for (node, load) in &mut loads {
-                let part = u128::from(self.maxmemory) * u128::from(load.kept + load.added);
-                let ceiling = ceilings.get(node).copied().unwrap_or(u64::MAX);
-                load.budget = (part.div_ceil(total.max(1).into()) as u64).min(ceiling);
-            }
+        // Each node gets the part of the limit that it has of the data.
+        let total = self.partitions.iter().map(|(_, kept)| kept).sum::<u64>() + sizes.total();
+        for (node, load) in &mut loads {
+            let part = u128::from(self.maxmemory) * u128::from(load.kept + load.added);
+            let ceiling = self.ceilings.get(node).copied().unwrap_or(u64::MAX);
+            load.budget = (part.div_ceil(total.max(1).into()) as u64).min(ceiling);
         }
         let used = |load: &Load| (load.kept + load.added) as f64 / load.budget as f64;
         let limited =
@@ -343,15 +337,15 @@ mod tests {
             is_limit_new: false,
             thresholds: Thresholds::default(),
             partitions,
-            ceilings: None,
+            ceilings: Rooms::new(),
         };
         let sizes = |bytes: [u64; 2]| Sizes {
             bytes: bytes.into(),
             ..Sizes::bounded(PartitionCount::new(16).unwrap(), &ImpliedTags::default())
         };
-        assert!(room.is_ample(&sizes([800, 300])) && !room.is_ample(&sizes([0, 390])));
-        assert_eq!(room.fullest(&sizes([800, 401])).unwrap().0.0, "b");
-        let room = Room { ceilings: Some([(NodeId("b".to_owned()), 700)].into()), ..room };
+        assert!(room.is_ample(&sizes([0, 1100])) && !room.is_ample(&sizes([0, 1300])));
+        let room = Room { ceilings: [(NodeId("b".to_owned()), 700)].into(), ..room };
+        assert_eq!(room.fullest(&sizes([800, 101])).unwrap().0.0, "b");
         assert!(
             room.is_ample(&sizes([1200, 1]))
                 && !room.is_ample(&sizes([1300, 1]))

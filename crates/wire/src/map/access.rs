@@ -1,5 +1,4 @@
-//! Records when the settings and passwords that admit clients were changed. A process that receives a map late uses this to find the
-//! connections that it admitted under outdated settings.
+//! Records when the settings and passwords that admit clients were changed, so that access leases can name the last change.
 
 use super::ClusterMap;
 use crate::settings::{PROTECTED_MODE, REQUIREPASS};
@@ -8,8 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The settings that decide who is admitted.
 pub const ACCESS_SETTINGS: [&str; 2] = [REQUIREPASS, PROTECTED_MODE];
 
-/// Maximum number of changes that the map remembers. A process that has missed all of them trusts none of its
-/// connections.
+/// Maximum number of changes that the map remembers. Only the last is read, but all are replicated state.
 const CHANGES_MAX: usize = 16;
 
 /// One change of the access settings.
@@ -22,21 +20,12 @@ pub(super) struct AccessChange {
 }
 
 impl ClusterMap {
-    /// Records that this epoch changes who is admitted. From level 7 on.
+    /// Records that this epoch changes who is admitted.
     pub fn record_access_change(&mut self, at_ms: u64) {
         let epoch = self.epoch;
         let changes = &mut self.state_mut().access_changes;
         changes.drain(..changes.len().saturating_sub(CHANGES_MAX - 1));
         changes.push(AccessChange { epoch, at_ms });
-    }
-
-    /// When the access settings of the map of `epoch` ceased to hold, ms since 1970.
-    ///
-    /// `None`: no change is recorded after that epoch. `Some(0)`: the first such change may have been forgotten.
-    pub fn access_outdated_ms(&self, epoch: u64) -> Option<u64> {
-        let changes = &self.state().access_changes;
-        let index = changes.iter().position(|change| change.epoch > epoch)?;
-        Some(if index == 0 && changes.len() >= CHANGES_MAX { 0 } else { changes[index].at_ms })
     }
 
     /// Removes the recorded changes, from a copy that is shown to clients.

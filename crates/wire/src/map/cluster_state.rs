@@ -28,7 +28,7 @@ pub(super) struct ClusterState {
     /// The function libraries ([`ClusterMap::functions`]).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) functions: Option<Box<Functions>>,
-    /// Recent changes of the access settings ([`ClusterMap::access_outdated_ms`]), oldest first.
+    /// Recent changes of the access settings ([`ClusterMap::access_epoch`]), oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) access_changes: Vec<AccessChange>,
     /// The running imports ([`ClusterMap::following`]).

@@ -103,11 +103,6 @@ impl ClusterMap {
         self.node_leases().is_some_and(|leases| leases.is_on)
     }
 
-    /// Whether LOCK.ACQUIRE is refused, because a partition that restarts empty would grant its locks again.
-    pub fn refuses_locks(&self) -> bool {
-        self.empties_lost_partitions() && self.feature_level >= ringfort_resp::level::RESULT_CORRECTIONS
-    }
-
     /// `None` if no node has ever had a lease.
     pub fn node_leases(&self) -> Option<&NodeLeases> {
         self.state().node_leases.as_deref()

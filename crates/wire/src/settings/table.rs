@@ -3,7 +3,6 @@
 //! A test compares each description with its row in `docs/reference/configuration.md`, so change both together.
 
 use super::{Kind, Setting};
-use ringfort_resp::level;
 
 const POLICIES: &[&str] = &[
     "volatile-lru",
@@ -30,37 +29,17 @@ const RAFT: &str = "Ringfort replicates with Raft, which needs no such setting";
 const LISTS: &str = "a list is a tree of uncompressed leaves, whose size is the same on every replica";
 const STREAMS: &str = "it decides what `~` trims, which must be the same on every replica";
 
-/// A setting that CONFIG SET can change at every feature level.
+/// A setting that CONFIG SET can change.
 const fn own(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> Setting {
-    Setting { name, kept_as: name, kind, default, fixed: None, level: level::FIRST, doc }
-}
-
-/// A size limit of a collection's compact encoding.
-const fn compact(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> Setting {
-    Setting { level: level::COLLECTIONS, ..own(name, kind, default, doc) }
+    Setting { name, kept_as: name, kind, default, fixed: None, doc }
 }
 
 /// The older `ziplist` name of the `listpack` setting `kept_as`.
 const fn older(name: &'static str, kept_as: &'static str, kind: Kind, default: &'static str) -> Setting {
-    Setting { kept_as, ..compact(name, kind, default, "Older name of the matching `listpack` setting.") }
+    Setting { kept_as, ..own(name, kind, default, "Older name of the matching `listpack` setting.") }
 }
 
-/// Makes `setting` require the feature level of lists and sorted sets.
-const fn later(setting: Setting) -> Setting {
-    Setting { level: level::LISTS, ..setting }
-}
-
-/// A setting that requires the feature level of scripts.
-const fn of_scripts(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> Setting {
-    Setting { level: level::SCRIPTS, ..own(name, kind, default, doc) }
-}
-
-/// A default of new Bloom filters.
-const fn of_filters(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> Setting {
-    Setting { level: level::BLOOM_DEFAULTS, ..own(name, kind, default, doc) }
-}
-
-const BUSY_REPLY: Setting = of_scripts(
+const BUSY_REPLY: Setting = own(
     "busy-reply-threshold",
     Kind::Integer { min: 0, max: i64::MAX },
     "5000",
@@ -74,15 +53,12 @@ const fn fixed(name: &'static str, default: &'static str, why: &'static str) -> 
 
 /// Every setting, sorted by name.
 pub static ALL: &[Setting] = &[
-    Setting {
-        level: level::ACCEPTANCE,
-        ..own(
-            "acknowledge",
-            Kind::Enum(&["majority", "leader"]),
-            "majority",
-            "Who must have a SET before it is answered. With `leader`, a failure can lose acknowledged writes.",
-        )
-    },
+    own(
+        "acknowledge",
+        Kind::Enum(&["majority", "leader"]),
+        "majority",
+        "Who must have a SET before it is answered. With `leader`, a failure can lose acknowledged writes.",
+    ),
     fixed("aclfile", "", "the cluster keeps its users itself; `ringfort users FILE` applies an ACL file"),
     fixed("acllog-max-len", "128", LIMIT),
     fixed("activedefrag", "no", NO_PART),
@@ -92,30 +68,22 @@ pub static ALL: &[Setting] = &[
     fixed("appendfilename", "appendonly.aof", LOG),
     fixed("appendfsync", "everysec", LOG),
     fixed("appendonly", "no", LOG),
-    Setting {
-        level: level::DISTRIBUTED,
-        ..own(
-            "atomic-multikey",
-            Kind::Bool,
-            "no",
-            "Whether MSET, MGET, DEL, KEYS, flushes and the like are atomic over several slots.",
-        )
-    },
+    own(
+        "atomic-multikey",
+        Kind::Bool,
+        "yes",
+        "Whether MSET, MGET, DEL, KEYS, flushes and the like are atomic over several slots.",
+    ),
     fixed("auto-aof-rewrite-min-size", "67108864", LOG),
     fixed("auto-aof-rewrite-percentage", "100", LOG),
-    of_filters(
-        "bf-error-rate",
-        Kind::Text,
-        "0.01",
-        "The error rate of a new Bloom filter, above 0 and below 1.",
-    ),
-    of_filters(
+    own("bf-error-rate", Kind::Text, "0.01", "The error rate of a new Bloom filter, above 0 and below 1."),
+    own(
         "bf-expansion-factor",
         Kind::Integer { min: 0, max: 32_768 },
         "2",
         "The factor by which a new Bloom filter grows. 0 = it does not grow.",
     ),
-    of_filters(
+    own(
         "bf-initial-size",
         Kind::Integer { min: 1, max: 1 << 30 },
         "100",
@@ -123,15 +91,12 @@ pub static ALL: &[Setting] = &[
     ),
     fixed("bind", "", FILE),
     BUSY_REPLY,
-    Setting {
-        level: level::OUTPUT_LIMITS,
-        ..own(
-            "client-output-buffer-limit",
-            Kind::Text,
-            "normal 335544320 0 0 slave 0 0 0 pubsub 67108864 0 0",
-            "Disconnect a subscriber or monitor with more unsent bytes than HARD, or than SOFT for SECONDS. 0 = no limit.",
-        )
-    },
+    own(
+        "client-output-buffer-limit",
+        Kind::Text,
+        "normal 335544320 0 0 slave 0 0 0 pubsub 67108864 0 0",
+        "Disconnect a subscriber or monitor with more unsent bytes than HARD, or than SOFT for SECONDS. 0 = no limit.",
+    ),
     fixed("client-query-buffer-limit", "50331648", LIMIT),
     fixed("cluster-allow-reads-when-down", "no", RAFT),
     fixed("cluster-enabled", "yes", "a node's own port speaks Redis Cluster, and a proxy takes any keys"),
@@ -143,22 +108,19 @@ pub static ALL: &[Setting] = &[
     fixed("dir", "", FILE),
     fixed("enable-debug-command", "no", NO_PART),
     fixed("enable-module-command", "no", NO_PART),
-    Setting {
-        level: level::FLUSH_TIMES,
-        ..own(
-            "flush-undo-seconds",
-            Kind::Integer { min: 0, max: 2_592_000 },
-            "3600",
-            "Seconds for which a node keeps its files from before the largest flush. 0 = keep none.",
-        )
-    },
-    compact(
+    own(
+        "flush-undo-seconds",
+        Kind::Integer { min: 0, max: 2_592_000 },
+        "3600",
+        "Seconds for which a node keeps its files from before the largest flush. 0 = keep none.",
+    ),
+    own(
         "hash-max-listpack-entries",
         ENTRIES,
         "512",
         "Maximum number of fields of a hash in the compact (`listpack`) encoding.",
     ),
-    compact(
+    own(
         "hash-max-listpack-value",
         Kind::Memory,
         "64",
@@ -186,15 +148,12 @@ pub static ALL: &[Setting] = &[
     fixed("lazyfree-lazy-server-del", "no", NO_PART),
     fixed("lazyfree-lazy-user-del", "no", NO_PART),
     fixed("lazyfree-lazy-user-flush", "no", NO_PART),
-    Setting {
-        level: level::SLOW_NODES,
-        ..own(
-            "leave-slow-nodes",
-            Kind::Bool,
-            "yes",
-            "Whether leaders leave a node that waits for its CPU, disk or network.",
-        )
-    },
+    own(
+        "leave-slow-nodes",
+        Kind::Bool,
+        "yes",
+        "Whether leaders leave a node that waits for its CPU, disk or network.",
+    ),
     own(
         "lfu-decay-time",
         Kind::Integer { min: 0, max: 2_147_483_647 },
@@ -238,36 +197,22 @@ pub static ALL: &[Setting] = &[
     fixed("min-replicas-to-write", "0", RAFT),
     fixed("min-slaves-max-lag", "10", RAFT),
     fixed("min-slaves-to-write", "0", RAFT),
-    of_scripts("notify-keyspace-events", Kind::Text, "", "The classes of keyspace events to publish."),
-    Setting {
-        level: level::CONNECTION_ORDER,
-        ..own(
-            "pipeline-order",
-            Kind::Enum(&["key", "connection"]),
-            "key",
-            "Whether pipelined commands take effect in order for each key, or for the whole connection.",
-        )
-    },
+    own("notify-keyspace-events", Kind::Text, "", "The classes of keyspace events to publish."),
+    own(
+        "pipeline-order",
+        Kind::Enum(&["key", "connection"]),
+        "connection",
+        "Whether pipelined commands take effect in order for each key, or for the whole connection.",
+    ),
     fixed("port", "6379", FILE),
-    Setting {
-        level: level::TRANSACTIONS,
-        ..own(
-            "protected-mode",
-            Kind::Bool,
-            "no",
-            "Serve only loopback clients while there is no password. Overrides the config file.",
-        )
-    },
+    own(
+        "protected-mode",
+        Kind::Bool,
+        "no",
+        "Serve only loopback clients while there is no password. Overrides the config file.",
+    ),
     fixed("proto-max-bulk-len", "33554432", LIMIT),
-    Setting {
-        level: level::BACKLOG_SIZE,
-        ..own(
-            "repl-backlog-size",
-            Kind::Memory,
-            "67108864",
-            "Bytes of writes that each node keeps for a feed.",
-        )
-    },
+    own("repl-backlog-size", Kind::Memory, "67108864", "Bytes of writes that each node keeps for a feed."),
     fixed("repl-diskless-sync", "yes", RAFT),
     fixed("repl-timeout", "60", RAFT),
     own(
@@ -282,22 +227,19 @@ pub static ALL: &[Setting] = &[
     fixed("replicaof", "", IMPORT),
     own("requirepass", Kind::Text, "", "The password of the user `default`. Empty = no password."),
     fixed("save", "", BACKUP),
-    of_scripts(
+    own(
         "script-bytes",
         Kind::Memory,
         "268435456",
         "Bytes that one run of a script may hold. The undo log of a script or transaction may take as much.",
     ),
-    Setting {
-        level: level::LONG_HOLDS,
-        ..own(
-            "script-time-limit",
-            Kind::Integer { min: 100, max: 300_000 },
-            "30000",
-            "Milliseconds that a script over several slots may run.",
-        )
-    },
-    of_scripts(
+    own(
+        "script-time-limit",
+        Kind::Integer { min: 100, max: 300_000 },
+        "30000",
+        "Milliseconds that a script over several slots may run.",
+    ),
+    own(
         "script-units",
         Kind::Integer { min: 1000, max: 10_000_000_000 },
         "50000000",
@@ -309,19 +251,19 @@ pub static ALL: &[Setting] = &[
         "mymaster",
         "The names of masters that Sentinel ports answer for, besides the cluster's name.",
     ),
-    compact(
+    own(
         "set-max-intset-entries",
         ENTRIES,
         "512",
         "Maximum number of members of a set of integers in the compact (`intset`) encoding.",
     ),
-    compact(
+    own(
         "set-max-listpack-entries",
         ENTRIES,
         "128",
         "Maximum number of members of a set in the compact (`listpack`) encoding.",
     ),
-    compact(
+    own(
         "set-max-listpack-value",
         Kind::Memory,
         "64",
@@ -347,15 +289,12 @@ pub static ALL: &[Setting] = &[
     fixed("stream-node-max-bytes", "4096", STREAMS),
     fixed("stream-node-max-entries", "100", STREAMS),
     fixed("tcp-backlog", "1024", LIMIT),
-    Setting {
-        level: level::KEEPALIVE,
-        ..own(
-            "tcp-keepalive",
-            Kind::Integer { min: 0, max: 2_147_483_647 },
-            "300",
-            "Probe a client that has been silent for this many seconds. It applies to new connections. 0 = never.",
-        )
-    },
+    own(
+        "tcp-keepalive",
+        Kind::Integer { min: 0, max: 2_147_483_647 },
+        "300",
+        "Probe a client that has been silent for this many seconds. It applies to new connections. 0 = never.",
+    ),
     own(
         "timeout",
         Kind::Integer { min: 0, max: 2_147_483_647 },
@@ -365,18 +304,18 @@ pub static ALL: &[Setting] = &[
     fixed("tls-port", "0", FILE),
     fixed("tracking-table-max-keys", "0", "each worker tracks up to 1048576 keys"),
     fixed("unixsocket", "", FILE),
-    later(compact(
+    own(
         "zset-max-listpack-entries",
         ENTRIES,
         "128",
         "Maximum number of members of a sorted set in the compact (`listpack`) encoding.",
-    )),
-    later(compact(
+    ),
+    own(
         "zset-max-listpack-value",
         Kind::Memory,
         "64",
         "Maximum bytes of a member of a sorted set in the compact (`listpack`) encoding.",
-    )),
-    later(older("zset-max-ziplist-entries", "zset-max-listpack-entries", ENTRIES, "128")),
-    later(older("zset-max-ziplist-value", "zset-max-listpack-value", Kind::Memory, "64")),
+    ),
+    older("zset-max-ziplist-entries", "zset-max-listpack-entries", ENTRIES, "128"),
+    older("zset-max-ziplist-value", "zset-max-listpack-value", Kind::Memory, "64"),
 ];

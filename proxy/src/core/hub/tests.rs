@@ -122,7 +122,7 @@ impl Bench {
         self.unread[node].extract_if(.., |(of, _)| *of == kind).map(|(_, body)| body).collect()
     }
 
-    /// Reads a node's hub requests and answers each `Sync`. Returns the publications, receipts and stamps among them.
+    /// Reads a node's hub requests and answers each `Sync`. Returns the publications and stamps among them.
     fn serve(&mut self, node: usize) -> Vec<String> {
         let mut seen = Vec::new();
         for body in self.take(node, FrameKind::HubRequest) {
@@ -130,9 +130,6 @@ impl Bench {
                 HubRequest::Sync { serial } => self.send_events(node, &[HubEvent::Synced { serial }]),
                 HubRequest::Publish { number, payload, .. } => {
                     seen.push(format!("{number} {}", payload.escape_ascii()))
-                }
-                HubRequest::Resume { receipts: [_, number], .. } => {
-                    seen.push(format!("receipt {}", number[0]))
                 }
                 HubRequest::Await { stamps, .. } => {
                     seen.extend(Stamp::decode_all(stamps).map(|stamp| format!("await {}", stamp.number)));
@@ -197,8 +194,8 @@ fn a_subscription_is_confirmed_when_the_leader_has_it() {
 
 #[test]
 fn what_a_leader_has_counted_follows_the_confirmation_unless_there_is_a_gap() {
-    let due = HubEvent::Due { partition: LAST, publisher: 5, number: 3 };
-    for (between, first) in [(HubEvent::Beat {}, " message c b"), (due, "")] {
+    let lost = HubEvent::Lost { partition: LAST, ages_us: &[[0; 8]; 64] };
+    for (between, first) in [(HubEvent::Beat {}, " message c b"), (lost, "")] {
         let mut bench = Bench::new();
         let client = bench.open("SUBSCRIBE c __key");
         bench.send_events(0, &[message(5, 1, b"uncounted")]);
@@ -225,8 +222,7 @@ fn names_that_wait_for_a_leader_count_among_what_clients_hold() {
 #[test]
 fn a_new_leader_neither_overtakes_nor_repeats() {
     let mut bench = Bench::new();
-    let due = HubEvent::Due { partition: LAST, publisher: 5, number: 1 };
-    bench.send_events(1, &[new_term(LAST, 3, 1, false), due, message(5, 2, b"b"), message(6, 1, b"c")]);
+    bench.send_events(1, &[new_term(LAST, 3, 1, false), message(5, 2, b"b"), message(6, 1, b"c")]);
     bench.send_events(0, &[message(5, 1, b"a"), message(5, 2, b"b"), HubEvent::Farewell { partition: LAST }]);
     assert_eq!(bench.received(), "message c a message c b message c c");
     // A paused leader sends no `Farewell`, and may have acknowledged more than it has sent.
@@ -237,13 +233,11 @@ fn a_new_leader_neither_overtakes_nor_repeats() {
 
 #[test]
 fn a_subscriber_that_may_have_missed_a_message_is_disconnected() {
-    let due = HubEvent::Due { partition: LAST, publisher: 5, number: 1 };
-    let table: [(bool, &[HubEvent<'_>], u64, &str); 9] = [
+    let table: [(bool, &[HubEvent<'_>], u64, &str); 8] = [
         (true, &[new_term(LAST, 2, 1, false)], 6, ""),
         (false, &[new_term(LAST, 2, 1, false)], 0, "cut"),
         (false, &[new_term(LAST, 1, 0, false)], 6, ""),
         (false, &[new_term(LAST, 1, 0, true)], 0, "cut"),
-        (true, &[new_term(LAST, 2, 1, false), due], 0, "cut"),
         (true, &[new_term(LAST, 2, 1, true)], 0, "cut"),
         (true, &[new_term(LAST, 3, 2, false)], 1, "cut"),
         (false, &[], 4, ""),
@@ -317,13 +311,13 @@ fn subscriptions_are_sent_again_when_a_node_has_forgotten_them() {
 }
 
 #[test]
-fn the_next_leader_gets_the_receipts_and_what_is_unanswered() {
+fn the_next_leader_gets_what_is_unanswered() {
     let mut bench = Bench::new();
     let publisher = bench.open("PUBLISH c a\nPUBLISH c b");
     assert_eq!(bench.serve(0), ["1 a", "2 b"]);
     bench.send_events(0, &[published(1), HubEvent::Farewell { partition: LAST }]);
     bench.send_events(2, &[new_term(LAST, 2, 1, false)]);
-    assert_eq!(bench.serve(2), ["receipt 1", "2 b"]);
+    assert_eq!(bench.serve(2), ["2 b"]);
     bench.wait(2 * SECOND_US, &[2]);
     assert!(bench.read(publisher).starts_with(":1 -ERR outcome unknown"));
 }

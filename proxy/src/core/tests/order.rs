@@ -1,15 +1,13 @@
 //! The order in which a connection's pipelined commands take effect.
 
 use super::*;
-use ringfort_resp::level;
 
 /// Runs pipelines of several clients while leaders change and links break, under this `pipeline-order`.
-fn run(seed: u64, order: &str, feature_level: u16) -> Sim {
+fn run(seed: u64, order: &str) -> Sim {
     let chaos = Chaos { leader: 8, link: 8, busy: 30, retry: 20, twice: 10, slow: 100, ..Chaos::default() };
     let mut sim = Sim::new(seed, chaos, 4);
     let mut map = sim.proxy.map().unwrap().clone();
     map.epoch += 1;
-    map.feature_level = feature_level;
     map.settings.insert("atomic-multikey".to_owned(), "no".to_owned());
     map.settings.insert("pipeline-order".to_owned(), order.to_owned());
     assert!(sim.proxy.update_map(map));
@@ -65,18 +63,9 @@ fn out_of_order(sim: &Sim) -> Option<String> {
 #[test]
 fn connection_order() {
     for seed in 1..=12 {
-        for feature_level in [level::OLDEST_SERVED, level::ONE_ORDER] {
-            assert_eq!(
-                out_of_order(&run(seed, "connection", feature_level)),
-                None,
-                "seed {seed}, level {feature_level}"
-            );
-        }
+        assert_eq!(out_of_order(&run(seed, "connection")), None, "seed {seed}");
     }
-    assert!(
-        out_of_order(&run(1, "key", level::ONE_ORDER)).is_some(),
-        "the workload never lets a command overtake"
-    );
+    assert!(out_of_order(&run(1, "key")).is_some(), "the workload never lets a command overtake");
 }
 
 #[test]

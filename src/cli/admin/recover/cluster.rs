@@ -153,7 +153,7 @@ impl Loss {
         );
         if self.map.feature_level < OLDEST_SERVED {
             lines.push(format!(
-                "a recovery raises the feature level to {OLDEST_SERVED}, so stop every process older than 0.5.0"
+                "a recovery raises the feature level to {OLDEST_SERVED}, so stop every process older than 0.6.0"
             ));
         }
         lines.push(format!(

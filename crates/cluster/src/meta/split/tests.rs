@@ -114,7 +114,7 @@ fn each_attempt_ends_once() {
     let mut map = ClusterMap { feature_level: level::BOUNDS, ..sample_map() };
     for (change, is_accepted, open, count) in [
         (announcement(1, 128), false, None, 64),
-        (MetaChange::Level(level::SPLITS), true, None, 64),
+        (MetaChange::Level(8), true, None, 64),
         (announcement(1, 32), false, None, 64),
         (announcement(1, 512), false, None, 64),
         (announcement(1, 128), true, Some(1), 64),
@@ -180,7 +180,7 @@ fn an_import_that_has_lost_its_databases_is_no_obstacle() {
 
 #[test]
 fn a_restore_is_no_obstacle_from_its_feature_level_on() {
-    let from = level::RESTORE_CLAIMS;
+    let from = 10;
     for level in [from - 1, from] {
         let mut map = sample_map();
         map.feature_level = level;

@@ -43,11 +43,11 @@ fn a_write_sent_again_is_answered_not_repeated() {
 fn a_command_waits_for_its_level() {
     let mut machine = with_session();
     let sadd: (_, &[&[u8]]) = (Command::SAdd, &[b"s", b"member"]);
-    let early = apply(&mut machine, 2, &entry(level::COLLECTIONS - 1, sadd, 65536, 1, 0));
+    let early = apply(&mut machine, 2, &entry(2, sadd, 65536, 1, 0));
     assert_eq!(machine.store.len(), 0, "a replica of the version before has no sets");
-    let sent_again = apply(&mut machine, 3, &entry(level::COLLECTIONS, sadd, 65536, 1, 0));
+    let sent_again = apply(&mut machine, 3, &entry(3, sadd, 65536, 1, 0));
     assert_eq!(sent_again, early);
-    apply(&mut machine, 4, &entry(level::COLLECTIONS, sadd, 65536, 2, 0));
+    apply(&mut machine, 4, &entry(3, sadd, 65536, 2, 0));
     assert_eq!(machine.store.len(), 1);
 }
 
@@ -244,7 +244,7 @@ fn no_copy_is_stored_far_beyond_the_limit() {
         assert_eq!(run(&mut machine, line), ok);
     }
     let copied = run(&mut machine, "COPY a d");
-    apply(&mut machine, 3, &EntryBuilder::default().finish(level::COLLECTIONS, 1000, 7));
+    apply(&mut machine, 3, &EntryBuilder::default().finish(3, 1000, 7));
     assert_ne!(run(&mut machine, "COPY a e"), copied, "the first level has no such rule");
     assert_eq!(machine.store.len(), 4);
     assert_eq!(run(&mut machine, "SET e 12345"), ok, "room is made for what is new");

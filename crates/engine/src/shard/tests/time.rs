@@ -67,15 +67,12 @@ fn an_idle_partition_returns_by_itself() {
 }
 
 #[test]
-fn the_time_does_not_return_to_a_guess_or_at_an_older_level() {
-    for (trust, level) in [(Trust::Guessed, level::NEWEST), (Trust::Agreed, 9)] {
-        let mut trio = Trio::with_agreed_time();
-        trio.groups[0].seats.level = level;
-        trio.groups[0].set_cluster_time(ClusterTime::own(trust), 0);
-        trio.log_a_day_ahead("SET k ahead");
-        assert_eq!(trio.call_text("SET k new"), "+OK");
-        assert_eq!(trio.groups[0].log_time_ms(), trio.now.wall_ms + DAY_MS);
-    }
+fn the_time_does_not_return_to_a_guess() {
+    let mut trio = Trio::with_agreed_time();
+    trio.groups[0].set_cluster_time(ClusterTime::own(Trust::Guessed), 0);
+    trio.log_a_day_ahead("SET k ahead");
+    assert_eq!(trio.call_text("SET k new"), "+OK");
+    assert_eq!(trio.groups[0].log_time_ms(), trio.now.wall_ms + DAY_MS);
 }
 
 #[test]

@@ -118,15 +118,15 @@ fn a_returned_leader_has_nothing_that_was_never_acknowledged() {
 fn an_entry_has_the_level_of_the_cluster_and_one_that_is_not_known_stops_a_replica() {
     let mut trio = Trio::new();
     let levels = |trio: &Trio| trio.groups.iter().map(|group| group.machine().level()).collect::<Vec<_>>();
-    trio.groups.iter_mut().for_each(|group| group.seats.level = 9);
+    trio.groups.iter_mut().for_each(|group| group.seats.level = 10);
     trio.write(1, 1, &[b"k", b"v"], Command::Set);
     trio.tick(2 * HEARTBEAT_TICKS);
-    assert_eq!(levels(&trio), [9, 9, 9], "whatever this version knows");
+    assert_eq!(levels(&trio), [10, 10, 10], "whatever this version knows");
     // Only the leader knows that the level was raised.
-    trio.groups[0].set_seats(Seats { level: 10, ..seats(2, &[1, 2, 3]) });
+    trio.groups[0].set_seats(Seats { level: 11, ..seats(2, &[1, 2, 3]) });
     trio.write(1, 2, &[b"k", b"v"], Command::Set);
     trio.tick(2 * HEARTBEAT_TICKS);
-    assert_eq!(levels(&trio), [10, 10, 10]);
+    assert_eq!(levels(&trio), [11, 11, 11]);
     let (group, ports) = (&mut trio.groups[0], &mut trio.ports[0]);
     group.limits.feature_level = 8;
     group.write(OpKind::Command, Trio::submission(3, &body(Command::Set, &[b"k", b"v"])), ports);

@@ -159,11 +159,6 @@ impl Clock for At {
     }
 }
 
-/// A map of the last feature level at which each node goes by its own clock.
-fn map_with_own_clocks() -> ClusterMap {
-    ClusterMap { feature_level: level::MAJORITY_CLOCK - 1, ..sample_map() }
-}
-
 fn at(boot_us: u64) -> Now {
     Now { boot_us, wall_ms: boot_us / 1000 }
 }
@@ -355,8 +350,7 @@ fn idle_nodes_wake_at_the_same_time_whenever_they_were_started() {
 
 #[test]
 fn a_wall_clock_that_jumps_puts_no_heartbeat_off_for_long() {
-    // At a later level, the nodes would also wake to compare their clocks.
-    let mut cluster = Cluster::new(&map_with_own_clocks(), 1_000_000);
+    let mut cluster = Cluster::new(&sample_map(), 1_000_000);
     cluster.run(5_000_000, |_| false);
     let terms = cluster.led_terms(&[0, 1, 2]);
     cluster.wakes = [0; 3];

@@ -6,7 +6,6 @@
 use super::sequencer::{Ready, Sequencer};
 use super::{AttachedHubs, HubRoute, HubService};
 use crate::worker::ports::PortTable;
-use ringfort_resp::level;
 use ringfort_wire::Stamp;
 use ringfort_wire::hub::{HubEvent, HubRequest};
 use ringfort_wire::leads::LeaderTerm;
@@ -83,11 +82,8 @@ impl HubService {
     }
 
     /// Whether the subscribers of a message with these stamps would get it behind a gap.
-    pub(super) fn follows_gap(&self, partition: u16, stamps: &[u8], ports: &PortTable) -> bool {
-        let sequencer = self.leader_states.get(&partition).map(|leader| &leader.sequencer);
-        // At a lower level, the missing run may be one that an earlier leader has delivered.
-        ports.map.as_ref().is_some_and(|map| map.feature_level >= level::MESSAGE_GAPS)
-            && sequencer.is_some_and(|sequencer| sequencer.follows_gap(stamps))
+    pub(super) fn follows_gap(&self, partition: u16, stamps: &[u8]) -> bool {
+        self.leader_states.get(&partition).is_some_and(|leader| leader.sequencer.follows_gap(stamps))
     }
 
     /// Tells the hubs which runs are ready, after this turn's deliveries.

@@ -8,7 +8,7 @@ use super::topics::Subscription;
 use super::{HubService, only_partition_of};
 use crate::worker::ports::PortTable;
 use ringfort_wire::Stamp;
-use ringfort_wire::hub::{HubEvent, HubRequest, NAME_BYTES_MAX, Numbers, REFUSED, Topic};
+use ringfort_wire::hub::{HubEvent, HubRequest, NAME_BYTES_MAX, REFUSED, Topic};
 use ringfort_wire::leads::LeaderTerm;
 use std::collections::VecDeque;
 use std::mem::take;
@@ -55,15 +55,14 @@ pub(super) struct Publishing {
     has_crossed: bool,
     found: Vec<Subscription>,
     ids: Vec<[u8; 8]>,
-    hubs: Vec<[u8; 8]>,
 }
 
 impl Publishing {
-    /// Queues the answer to a publication, which names the hubs in `self.hubs`.
+    /// Queues the answer to a publication.
     fn answer(&mut self, hub_key: u64, partition: u16, number: u64, subscribers: u64) {
-        let Self { answers, answered, hubs, .. } = self;
+        let Self { answers, answered, .. } = self;
         let start = answers.len();
-        HubEvent::Published { partition, number, subscribers, hubs }.encode(answers);
+        HubEvent::Published { partition, number, subscribers, hubs: &[] }.encode(answers);
         match answered.last_mut() {
             Some((last, range)) if *last == hub_key => range.end = answers.len(),
             _ => answered.push((hub_key, start..answers.len())),
@@ -72,30 +71,6 @@ impl Publishing {
 }
 
 impl HubService {
-    /// Forwards a publisher's receipts: each hub learns the number of a message that was sent to it, and so can detect
-    /// a loss.
-    pub(super) fn resume(
-        &mut self,
-        hub_key: u64,
-        partition: u16,
-        leader_term: LeaderTerm,
-        receipts: Numbers<'_>,
-        ports: &mut PortTable,
-    ) {
-        let Some(leader) =
-            self.leader_states.get_mut(&partition).filter(|leader| leader.leader_term == leader_term)
-        else {
-            return;
-        };
-        let Some(publisher) = self.hubs.attached.get(hub_key).map(|attached| attached.hub) else { return };
-        for [hub, number] in receipts.as_chunks().0.iter().map(|pair| pair.map(u64::from_le_bytes)) {
-            leader.has_published = true;
-            if let Some((to, _)) = self.hubs.find(hub) {
-                self.hubs.send(to, &HubEvent::Due { partition, publisher, number }, ports);
-            }
-        }
-    }
-
     pub(super) fn queue_publication(
         &mut self,
         hub_key: u64,
@@ -193,19 +168,13 @@ impl HubService {
         let QueuedPublication { hub_key, number, topic, channel_len, .. } = *waiting;
         let Some(publisher) = self.hubs.attached.get(hub_key).map(|attached| attached.hub) else { return };
         if only_partition_of(topic, ports).is_some_and(|only| only != partition) {
-            self.publishing.hubs.clear();
             return self.publishing.answer(hub_key, partition, number, REFUSED);
         }
-        let is_after_gap = waiting
-            .stamped
-            .as_ref()
-            .is_some_and(|stamped| self.follows_gap(partition, &stamped.stamps, ports));
-        let Publishing { has_crossed, found, ids, hubs, .. } = &mut self.publishing;
+        let is_after_gap =
+            waiting.stamped.as_ref().is_some_and(|stamped| self.follows_gap(partition, &stamped.stamps));
+        let Publishing { has_crossed, found, ids, .. } = &mut self.publishing;
         let (channel, payload) = bytes.split_at(channel_len);
         let subscribers = self.topics.find(topic, channel, found);
-        hubs.clear();
-        // A departed hub may still have subscribers, so the receipt names it although it gets no message.
-        hubs.extend(self.departed.keys().map(|hub| hub.to_le_bytes()));
         for of_one in found.chunk_by(|a, b| a.0 == b.0) {
             let to = of_one[0].0;
             ids.clear();
@@ -221,7 +190,6 @@ impl HubService {
                 &HubEvent::Message { partition, publisher, number, ids, channel, payload },
                 ports,
             );
-            hubs.extend(self.hubs.attached.get(to).map(|attached| attached.hub.to_le_bytes()));
             *has_crossed |= to != hub_key;
         }
         self.publishing.answer(hub_key, partition, number, subscribers);

@@ -95,10 +95,9 @@ impl Peers {
         }
     }
 
-    /// Sends a frame to one worker of each linked node that knows `level`. If the node has as many workers as this one,
-    /// that is the worker which gets the heartbeats.
-    pub(in crate::worker) fn send_to_nodes(&mut self, level: u16, frame: &[u8]) {
-        for peer in self.nodes.values_mut().filter(|peer| level <= peer.level) {
+    /// Sends a frame to one worker of each linked node.
+    pub(in crate::worker) fn send_to_nodes(&mut self, frame: &[u8]) {
+        for peer in self.nodes.values_mut().filter(|peer| peer.level != 0) {
             peer.is_urgent = true;
             let buffer = peer.buffer(self.worker % peer.workers.max(1));
             if buffer.len() < PEER_BYTES_MAX {

@@ -3,33 +3,25 @@
 
 use crate::hub::{Hub, HubClients};
 use core::mem::take;
-use ringfort_resp::level;
 use ringfort_ring::Slot;
+use ringfort_wire::Stamp;
 use ringfort_wire::hub::{Numbers, Topic, channel_class};
-use ringfort_wire::{ClusterMap, Stamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// How long a run is kept while the hub's map lacks the level, µs. A partition may learn of the level first.
-const KEPT_US: u64 = 5_000_000;
 /// How much too high the age of a lost run may be, because two leaders' clocks differ, µs. It is well below the age at which a
 /// run is first reported, so a repeated report spares those who have subscribed since.
 const AGE_ERROR_US: u64 = 1_000_000;
 
 #[derive(Debug, Default)]
 pub(in crate::hub) struct Confirmations {
-    /// The encoded stamps that the next sweep confirms, each with the time at which they were added.
-    unsent: Vec<(Arc<[u8]>, u64)>,
-    has_level: bool,
+    /// The encoded stamps that the next sweep confirms.
+    unsent: Vec<Arc<[u8]>>,
 }
 
 impl Confirmations {
-    pub(in crate::hub) fn follow_level(&mut self, map: &ClusterMap) {
-        self.has_level = map.feature_level >= level::MESSAGE_GAPS;
-    }
-
-    pub(in crate::hub) fn add(&mut self, stamps: Arc<[u8]>, now_us: u64) {
-        self.unsent.push((stamps, now_us));
+    pub(in crate::hub) fn add(&mut self, stamps: Arc<[u8]>) {
+        self.unsent.push(stamps);
     }
 }
 
@@ -37,17 +29,13 @@ impl Hub {
     /// Whether subscribers would be disconnected if the process ended now. Confirmations in flight are among the
     /// [claims](Hub::has_claims).
     pub fn has_unconfirmed_runs(&self) -> bool {
-        self.confirmations.has_level
-            && (!self.confirmations.unsent.is_empty() || self.publications.has_runs())
+        !self.confirmations.unsent.is_empty() || self.publications.has_runs()
     }
 
     /// Sends each partition one write with the stamps since the last sweep.
     pub(in crate::hub) fn send_confirmations(&mut self) {
-        if !self.confirmations.has_level {
-            return self.confirmations.unsent.retain(|(_, since_us)| self.now_us < since_us + KEPT_US);
-        }
         let mut by_partition = BTreeMap::<u16, (Slot, Vec<u8>)>::new();
-        for (stamps, _) in take(&mut self.confirmations.unsent) {
+        for stamps in take(&mut self.confirmations.unsent) {
             for stamp in Stamp::decode_all(&stamps) {
                 let slot = stamp.sequence.slot();
                 stamp

@@ -11,8 +11,7 @@ use std::collections::BTreeMap;
 
 /// Size from which subscribers share one buffer instead of each getting a copy, bytes.
 const SHARED_BYTES: usize = 16 << 10;
-/// Fewest sweeps for which a publisher's last number is remembered. That is longer than a publisher retries or keeps
-/// its receipts.
+/// Fewest sweeps for which a publisher's last number is remembered. That is longer than a publisher retries.
 const SEEN_SWEEPS: u64 = 120_000_000 / SWEEP_US;
 
 #[derive(Debug, Default)]

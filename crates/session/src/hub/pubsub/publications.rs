@@ -1,20 +1,17 @@
 //! PUBLISH: each message is numbered, queued for its partition, and resent to each new leader until one answers.
 //!
 //! No publisher ever waits for a subscriber, so a leader may fail after it has acknowledged a message and before it has
-//! delivered it. A subscriber's hub [notices that](crate::hub::terms) by itself, except for the channels of keyspace events and
-//! up to version 0.5. For those there are *receipts*: the answer names the hubs that should get the message, and the publisher
-//! sends the last number for each of them to the next leader.
+//! delivered it. A subscriber's hub [notices that](crate::hub::terms) by itself.
 
 use crate::Ticket;
 use crate::commands::pubsub::{Message, Stamped, Stamper};
-use crate::hub::split::Factor;
-use crate::hub::{Caller, Hub, HubClients, SWEEP_US};
+use crate::hub::{Caller, Hub, HubClients};
 use crate::link::Failure;
 use crate::session::audit::{flush_event, record_unknown};
 use crate::slab::Slab;
 use ringfort_resp::{ErrorClass, Protocol, ReplyWriter};
 use ringfort_wire::carried::{self, reports};
-use ringfort_wire::hub::{HubRequest, Numbers, Topic};
+use ringfort_wire::hub::{HubRequest, Topic};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -22,9 +19,6 @@ use std::sync::Arc;
 const WINDOW_BYTES: usize = 1 << 20;
 /// Total bytes of a hub's publications at which further ones are refused. Each single client is paused long before.
 const QUEUED_BYTES_MAX: usize = 256 << 20;
-/// How many sweeps a receipt is kept, counting only those with a leader. By then its hub has the message or has noticed
-/// the silence.
-const RECEIPT_SWEEPS: u64 = 20_000_000 / SWEEP_US;
 
 const TOO_MANY: &str = "TRYAGAIN Too many messages wait to be published; the command was not executed";
 const UNPUBLISHED: &[u8] =
@@ -67,9 +61,6 @@ struct Outbox {
     sent_bytes: usize,
     /// The stamps that were last sent to the current leader.
     sent_stamps: Option<Arc<[u8]>>,
-    /// By subscribing hub: the number of the last message that it should have, and the sweeps until the receipt
-    /// expires.
-    receipts: BTreeMap<u64, (u64, u64)>,
 }
 
 #[derive(Debug, Default)]
@@ -295,14 +286,9 @@ impl Hub {
         }
     }
 
-    /// Sends a new leader the receipts, and then the unanswered publications again.
+    /// Sends a new leader the unanswered publications again.
     pub(in crate::hub) fn resume_publications(&mut self, partition: u16) {
-        let Some((link, leader_term)) = self.leader(partition) else { return };
         let Some(outbox) = self.publications.outboxes.get_mut(&partition) else { return };
-        let pairs = outbox.receipts.iter().flat_map(|(hub, (number, _))| [*hub, *number]);
-        let receipts: Vec<_> = pairs.map(u64::to_le_bytes).collect();
-        // The receipts go first, so that a hub learns of a lost message before it gets a later one.
-        self.links.send(link, &HubRequest::Resume { partition, leader_term, receipts: &receipts });
         (outbox.sent, outbox.sent_bytes) = (0, 0);
         outbox.sent_stamps = None;
         self.send_publications(partition);
@@ -313,18 +299,15 @@ impl Hub {
         partition: u16,
         number: u64,
         subscribers: u64,
-        hubs: Numbers<'_>,
         clients: &mut impl HubClients,
     ) {
         let all = &mut self.publications;
         // Ignore an answer for a publication that has already expired or been answered.
         let Some(done) = all.pop_if(partition, |first| first.number == number) else { return };
-        let receipts = hubs.iter().map(|hub| (u64::from_le_bytes(*hub), (number, RECEIPT_SWEEPS)));
-        all.outboxes.entry(partition).or_default().receipts.extend(receipts);
         all.finish(done.publisher, &done.message, Ok(subscribers), clients);
         self.commit_order.acknowledge(&done.message);
         if let Some(run) = done.message.run.filter(|run| run.count_published()) {
-            self.confirmations.add(Arc::clone(&run.stamps), self.now_us);
+            self.confirmations.add(Arc::clone(&run.stamps));
             // Under load there would always be runs that wait for the sweep, and the stop with them.
             if self.waits.is_stopping {
                 self.send_confirmations();
@@ -333,22 +316,17 @@ impl Hub {
         self.send_publications(partition);
     }
 
-    /// Hands each parent's receipts and unanswered publications to its children. A publication keeps its number, by
-    /// which hubs drop it if the parent has delivered it.
-    pub(in crate::hub) fn split_publications(&mut self, factor: Factor) {
-        for (parent, Outbox { queue, receipts, .. }) in core::mem::take(&mut self.publications.outboxes) {
-            for publication in queue {
-                let message = &publication.message;
-                let child = self.partition_of_channel(message.topic, message.channel());
-                self.publications.outboxes.entry(child).or_default().queue.push_back(publication);
-            }
-            for child in factor.children_of(parent) {
-                self.publications.outboxes.entry(child).or_default().receipts.clone_from(&receipts);
-            }
+    /// Hands each parent's unanswered publications to its children. A publication keeps its number, by which hubs drop it if
+    /// the parent has delivered it.
+    pub(in crate::hub) fn split_publications(&mut self) {
+        let parents = core::mem::take(&mut self.publications.outboxes);
+        for publication in parents.into_values().flat_map(|outbox| outbox.queue) {
+            let child = self.partition_of_channel(publication.message.topic, publication.message.channel());
+            self.publications.outboxes.entry(child).or_default().queue.push_back(publication);
         }
     }
 
-    /// Fails the publications that are past their deadline, and expires receipts.
+    /// Fails the publications that are past their deadline.
     pub(in crate::hub) fn sweep_publications(&mut self, clients: &mut impl HubClients) {
         for partition in self.publications.outboxes.keys().copied().collect::<Vec<_>>() {
             while let Some(late) =
@@ -357,16 +335,8 @@ impl Hub {
                 self.fail_publication(partition, &late, clients);
             }
             self.send_publications(partition);
-            // Receipts age only while there is a leader, so that they survive an outage of any length.
-            let aging = u64::from(self.leader(partition).is_some());
-            self.publications.outboxes.entry(partition).or_default().receipts.retain(|_, (_, left)| {
-                *left -= aging;
-                *left != 0
-            });
         }
-        self.publications
-            .outboxes
-            .retain(|_, outbox| !outbox.queue.is_empty() || !outbox.receipts.is_empty());
+        self.publications.outboxes.retain(|_, outbox| !outbox.queue.is_empty());
     }
 }
 

@@ -263,7 +263,7 @@ impl Hub {
                 }
                 Some(Purpose::PutBack(put_back)) => waits.claims.settle_put_back(put_back, &answer, clients),
                 Some(Purpose::Confirmation(stamps)) if answer.starts_with(b"-") => {
-                    self.confirmations.add(stamps.into(), self.now_us);
+                    self.confirmations.add(stamps.into());
                 }
                 Some(Purpose::Probe { .. } | Purpose::Confirmation(_)) | None => {}
             }

@@ -1,7 +1,7 @@
 //! Connections that an outdated map has admitted.
 
 use super::*;
-use crate::clients::{CLOCK_SKEW_MAX_MS, Drain, LeaseState};
+use crate::clients::{Drain, LeaseState};
 use crate::session::lease::NO_LEASE;
 use std::sync::Arc;
 
@@ -27,15 +27,10 @@ impl Process {
 
     /// Simulates a whole CONFIG SET on another process, from its start to its reply.
     fn set(&mut self, name: &str, value: &str) {
-        self.set_with_skew(name, value, 0);
-    }
-
-    /// `skew_ms`: how far the clock of the meta group's leader is ahead.
-    fn set_with_skew(&mut self, name: &str, value: &str, skew_ms: i64) {
         self.current.settings.insert(name.to_owned(), value.to_owned());
         self.current.epoch += 1;
-        self.current.record_access_change(self.now_ms.saturating_add_signed(skew_ms));
-        self.now_ms += 2 * CLOCK_SKEW_MAX_MS;
+        self.current.record_access_change(self.now_ms);
+        self.now_ms += 500;
         self.clients.worker(0).set_now(self.now_ms * 1000);
     }
 
@@ -100,27 +95,6 @@ impl Process {
 }
 
 #[test]
-fn only_connections_from_after_the_change_must_authenticate() {
-    let skew_ms = CLOCK_SKEW_MAX_MS as i64 - 1;
-    for (old, login) in [("", "PING"), ("old", "AUTH old"), ("old", "HELLO 2 AUTH default old")] {
-        for skew_ms in [-skew_ms, 0, skew_ms] {
-            let mut process = Process::new(old);
-            let mut before = process.connect(login);
-            process.set_with_skew("requirepass", "new", skew_ms);
-            let mut after = process.connect(login);
-            process.call(&mut before, login);
-            assert!(process.writes(&mut after) && after.can_use_fast_path());
-            process.catch_up();
-            assert!(process.writes(&mut before), "{login} {skew_ms}");
-            assert!(!after.can_use_fast_path() && !process.writes(&mut after), "{login} {skew_ms}");
-            after.process_signals();
-            assert_eq!(process.call(&mut after, "AUTH new"), "+OK\r\n");
-            assert!(process.writes(&mut after));
-        }
-    }
-}
-
-#[test]
 fn the_refused_polls_of_tools_are_not_among_the_errors() {
     let mut process = Process::new("secret");
     let mut session = process.connect_from("127.0.0.1:5");
@@ -137,57 +111,7 @@ fn the_refused_polls_of_tools_are_not_among_the_errors() {
 }
 
 #[test]
-fn the_first_missed_change_counts() {
-    let mut process = Process::new("a");
-    let mut first = process.connect("AUTH a");
-    process.set("requirepass", "b");
-    let mut between = process.connect("AUTH a");
-    process.set("requirepass", "c");
-    process.catch_up();
-    assert!(process.writes(&mut first) && !process.writes(&mut between));
-
-    process.set("requirepass", "d");
-    process.set("requirepass", "c");
-    let mut right = process.connect("AUTH c");
-    process.catch_up();
-    assert!(process.writes(&mut first) && process.writes(&mut right), "the password is the same again");
-
-    process.set("requirepass", "e");
-    let mut late = process.connect("AUTH c");
-    (0..20).for_each(|n| process.set("requirepass", &n.to_string()));
-    process.catch_up();
-    assert!(!process.writes(&mut late), "the map has forgotten the change that counts");
-}
-
-#[test]
-fn a_revoked_connection_receives_nothing_more() {
-    for command in [
-        "MONITOR",
-        "SUBSCRIBE c",
-        "BLPOP k 0",
-        "HELLO 3\r\nCLIENT TRACKING ON",
-        "MULTI\r\nMONITOR\r\nSET k v",
-    ] {
-        let mut process = Process::new("");
-        let mut before = process.connect(command);
-        process.set("requirepass", "new");
-        let mut after = process.connect(command);
-        process.catch_up();
-        assert_eq!(process.clients.worker(0).take_signalled().len(), 1);
-        before.process_signals();
-        after.process_signals();
-        assert!(!before.is_over(), "{command}");
-        if command.starts_with("MULTI") {
-            let reply = process.call(&mut after, "EXEC");
-            assert!(reply.starts_with('-') && reply.contains("NOAUTH"), "{reply}");
-        } else {
-            assert!(after.is_over(), "{command}");
-        }
-    }
-}
-
-#[test]
-fn a_connection_that_never_authenticated_is_revoked_too() {
+fn a_connection_that_never_authenticated_is_served_only_without_a_password() {
     let mut process = Process::new("a");
     let mut unauthenticated = process.connect_from("127.0.0.1:5");
     assert!(!process.writes(&mut unauthenticated));
@@ -195,19 +119,21 @@ fn a_connection_that_never_authenticated_is_revoked_too() {
     process.catch_up();
     assert!(process.writes(&mut unauthenticated));
     process.set("requirepass", "b");
-    assert_eq!(process.call(&mut unauthenticated, "MONITOR"), "+OK\r\n");
     process.catch_up();
-    unauthenticated.process_signals();
-    assert!(unauthenticated.is_over());
+    assert!(!process.writes(&mut unauthenticated));
 }
 
 #[test]
 fn protected_mode_revokes_only_other_machines() {
     let mut process = Process::new("");
+    process.lease(0, true, &mut []);
+    let [mut near, mut far] = ["127.0.0.1:5", "192.0.2.1:5"].map(|peer| process.connect_from(peer));
+    for session in [&mut near, &mut far] {
+        assert!(!process.call(session, &crate::tool_login("default", "x").join(" ")).starts_with('-'));
+    }
     process.set("protected-mode", "yes");
-    let (mut near, mut far) = (process.connect("PING"), process.connect_from("192.0.2.1:5"));
-    assert!(process.writes(&mut far));
     process.catch_up();
+    process.lease(1, false, &mut []);
     assert!(process.writes(&mut near));
     assert!(process.call(&mut far, "SET k v").starts_with("-DENIED "));
 }
@@ -287,8 +213,7 @@ fn a_port_that_has_lost_its_lease_serves_only_operators_and_checks_their_logins_
     ] {
         assert_eq!(process.call(&mut tool, command), format!("-{NO_LEASE}\r\n"), "{command}");
     }
-    // No clock decides who stays.
-    process.set_with_skew("requirepass", "new", 60_000);
+    process.set("requirepass", "new");
     process.catch_up();
     process.lease(1, false, &mut []);
     assert!(process.writes(&mut before) && !process.writes(&mut tool));

@@ -25,12 +25,8 @@ struct Client {
 
 impl Client {
     fn new() -> Self {
-        Self::at_level(level::NEWEST)
-    }
-
-    fn at_level(feature_level: u16) -> Self {
         let mut client = Self { session: session(Mode::Proxy), host: proxy(), taken: Vec::new() };
-        client.change_map(|map| map.feature_level = feature_level);
+        client.change_map(|map| map.feature_level = level::NEWEST);
         client
     }
 

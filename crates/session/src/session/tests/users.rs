@@ -1,7 +1,7 @@
 //! Users and their rights. The replies are those of Redis 8.8.
 
 use super::*;
-use crate::clients::CLOCK_SKEW_MAX_MS;
+use crate::clients::LeaseState;
 use ringfort_resp::commands::{self, write_command_docs};
 use ringfort_resp::{ReplyWriter, write_command};
 use ringfort_wire::MetaChange;
@@ -314,16 +314,20 @@ fn a_deleted_user_is_disconnected_and_never_becomes_default() {
 #[test]
 fn a_process_that_learns_late_closes_what_it_admitted_wrongly() {
     // In the last case the user is deleted, and another one gets its name and password.
-    for (rules, admitted_ms, is_closed) in [
-        (&["resetpass"][..], 0, false),
-        (&["resetpass"], CLOCK_SKEW_MAX_MS, true),
-        (&["off"], CLOCK_SKEW_MAX_MS, true),
-        (&[">second"], CLOCK_SKEW_MAX_MS, false),
-        (&[], 0, true),
+    for (rules, has_lease, is_closed) in [
+        (&["resetpass"][..], true, false),
+        (&["resetpass"], false, true),
+        (&["off"], false, true),
+        (&[">second"], false, false),
+        (&[], true, true),
     ] {
         let mut pair = Pair::with_user("+@all");
-        pair.set_now(admitted_ms * 1000);
-        pair.say(USER, "RESET\r\nAUTH u pw");
+        pair.say(USER, "RESET");
+        let state =
+            LeaseState { until_us: if has_lease { u64::MAX } else { 0 }, is_lost: !has_lease, wait_us: 0 };
+        pair.clients.publish_lease(pair.host.map.as_ref().unwrap(), state, 0);
+        pair.clients.worker(0).take_signalled();
+        assert!(!pair.say(USER, &crate::tool_login("u", "pw").join(" ")).starts_with('-'));
         let map = pair.host.map.as_mut().unwrap();
         let mut apply = |request: Request| map.change_users(&request.to_change(map).unwrap(), 0).unwrap();
         if rules.is_empty() {
@@ -332,7 +336,7 @@ fn a_process_that_learns_late_closes_what_it_admitted_wrongly() {
         apply(Request::set(b"u", ["on", ">pw"].iter().chain(rules).map(|rule| rule.as_bytes())).unwrap());
         pair.clients.follow(map);
         pair.go_on(USER);
-        assert_eq!(pair.sessions[USER].is_over(), is_closed, "{rules:?} {admitted_ms}");
+        assert_eq!(pair.sessions[USER].is_over(), is_closed, "{rules:?} {has_lease}");
     }
 }
 

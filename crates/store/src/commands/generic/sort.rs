@@ -420,7 +420,7 @@ mod tests {
              RPUSH l b a -> :2
              SORT l in-script BY _ -> *2|$1|b|$1|a",
         );
-        session.store.set_rules(Rules::at(ringfort_resp::level::RESULT_CORRECTIONS - 1));
+        session.store.set_rules(Rules::at(9));
         session.script("SORT s in-script BY _ -> -ERR syntax error");
     }
 

@@ -5,7 +5,6 @@ mod limits;
 mod model;
 
 use ringfort_json::{Meaning, PathOptions};
-use ringfort_resp::level::RESULT_CORRECTIONS;
 use ringfort_resp::{Command, Protocol, Rules};
 
 use crate::commands::testing::Session;
@@ -143,7 +142,7 @@ fn arithmetic_and_clear_are_those_of_redis_from_their_level_on() {
         ),
     ];
     for (document, command, old, new) in cases {
-        let replies = [RESULT_CORRECTIONS - 1, RESULT_CORRECTIONS].map(|level| {
+        let replies = [9, 10].map(|level| {
             let mut session = Session::of_tag();
             session.store.set_rules(Rules::at(level));
             run(&mut session, &format!("SET $ {document}"));

@@ -450,7 +450,7 @@ fn claim_takes_released_then_idle_then_new_entries() {
 #[test]
 fn the_level_before_knows_no_option_of_redis_8() {
     let mut session = filled(1, b"v");
-    session.store.set_rules(Rules::at(level::REDIS_8_COMMANDS - 1));
+    session.store.set_rules(Rules::at(7));
     session.script(
         "XTRIM t MAXLEN 0 ACKED -> -ERR syntax error
          XADD t KEEPREF * f v -> -ERR Invalid stream ID specified as stream command argument

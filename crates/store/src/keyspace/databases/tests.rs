@@ -1,4 +1,4 @@
-use ringfort_resp::{Command, Rules, level};
+use ringfort_resp::{Command, Rules};
 use ringfort_testing::slot_of;
 
 use crate::{
@@ -94,9 +94,9 @@ fn keys_in_use_outlast_the_unused_ones_of_another_database() {
 #[test]
 fn an_entry_of_an_older_level_copies_to_no_other_database() {
     let mut session = Session::of_tag();
-    session.store.set_rules(Rules::at(level::LISTS));
+    session.store.set_rules(Rules::at(4));
     session.script("SET {t}a 1 -> +OK\nCOPY {t}a {t}b DB 1 -> -ERR DB index is out of range");
-    session.store.set_rules(Rules::at(level::TRANSACTIONS));
+    session.store.set_rules(Rules::at(5));
     session.script("COPY {t}a {t}b DB 1 -> :1");
 }
 

@@ -116,10 +116,7 @@ fn is_empty_twin(address: &str, map: &ClusterMap) -> anyhow::Result<bool> {
         let (twin, node): (ClusterMap, NodeReport) =
             (query_json(&mut client, "MAP")?, query_json(&mut client, "NODE")?);
         let is_empty = node.groups.iter().all(|group| group.keys == 0);
-        Ok(map.feature_level >= level::AUTOMATIC_RING
-            && twin.name == map.name
-            && twin.planned_epoch == 1
-            && is_empty)
+        Ok(twin.name == map.name && twin.planned_epoch == 1 && is_empty)
     })
 }
 

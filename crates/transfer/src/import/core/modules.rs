@@ -64,9 +64,6 @@ pub(crate) enum Cause {
     /// The write has a number that would lose digits.
     #[error("has a number with more digits than a 64-bit integer or a double keeps: store it as a string")]
     LongNumber,
-    /// The cluster's feature level is too low for the write.
-    #[error("needs `ringfort upgrade --finish`")]
-    FeatureLevel,
 }
 
 impl SourceModules {
@@ -94,10 +91,10 @@ impl SourceModules {
         Self { maker: Maker::Redis(version), keeps_empty_root: version < REDIS_8, ..self }
     }
 
-    /// Rewrites the actions of one command for a cluster at `feature_level`, if the command is a module's.
+    /// Rewrites the actions of one command, if the command is a module's.
     ///
     /// A refused write becomes the deletion of its key, so that an import that goes on keeps no outdated value.
-    pub(crate) fn translate(&self, actions: &mut Vec<Action>, feature_level: u16) -> Vec<Refusal> {
+    pub(crate) fn translate(&self, actions: &mut Vec<Action>) -> Vec<Refusal> {
         let is_of_module =
             |action: &mut Action| matches!(action, Action::Write(write) if write.spec.command.is_of_module());
         let Some(Action::Write(write)) = actions.pop_if(is_of_module) else { return Vec::new() };
@@ -113,7 +110,7 @@ impl SourceModules {
             let translated = if write.spec.command.is_bloom() {
                 self.translate_bloom(write)
             } else {
-                json::Translator::new(self, feature_level).translate(write)
+                json::Translator::new(self).translate(write)
             };
             match translated {
                 Ok(writes) => actions.extend(writes.into_iter().map(Action::Write)),

@@ -76,7 +76,7 @@ fn a_new_leader_learns_what_is_delivered_and_what_waits() {
     bench.commit_run(3, "third");
     bench.send_events(0, &[published(1), HubEvent::Farewell { partition: LAST }]);
     bench.send_events(2, &[new_term(LAST, 2, 1, false)]);
-    assert_eq!(bench.serve(2), ["receipt 1", "delivered 1", "await 3"]);
+    assert_eq!(bench.serve(2), ["delivered 1", "await 3"]);
     bench.send_order_event(2, HubEvent::Ready { sequence: 1, number: 3 });
     assert_eq!(bench.serve(2), ["2 third"]);
 }

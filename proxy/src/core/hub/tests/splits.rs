@@ -63,14 +63,14 @@ fn a_gap_between_a_parent_and_its_child_disconnects_the_subscribers() {
 }
 
 #[test]
-fn the_child_gets_the_receipts_and_the_unanswered_publications() {
+fn the_child_gets_the_unanswered_publications() {
     let mut bench = Bench::new();
     let publisher = bench.open("PUBLISH c a\nPUBLISH c b");
     bench.send_events(0, &[published(1)]);
     bench.seal(ATTEMPT);
     bench.decide();
     bench.send_events(1, &[child_term(CHILD_TERM)]);
-    assert_eq!(bench.serve(1), ["receipt 1", "2 b"]);
+    assert_eq!(bench.serve(1), ["2 b"]);
     bench.send_events(1, &[HubEvent::Published { partition: CHILD, number: 2, subscribers: 7, hubs: &[] }]);
     assert_eq!(bench.read(publisher), ":1 :7");
 }

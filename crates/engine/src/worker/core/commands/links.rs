@@ -49,7 +49,7 @@ impl Core {
     pub fn link_close(&mut self, link: u64) {
         self.cx.ports.links.remove(link);
         if let Some(hub_service) = self.hubs.service_mut() {
-            hub_service.detach(HubRoute::Link(link), self.cx.ports.now_us);
+            hub_service.detach(HubRoute::Link(link));
         }
     }
 
@@ -268,7 +268,7 @@ impl Commands {
         let is_full = is_full || is_command && crate::failpoint::refuses_step(submission.body);
         let is_refused_lock = is_command
             && submission.body.starts_with(&(Command::LockAcquire as u16).to_le_bytes())
-            && cx.view.map().is_some_and(|map| map.refuses_locks());
+            && cx.view.map().is_some_and(|map| map.empties_lost_partitions());
         // Only the leader refuses a write. Any other replica must redirect it, because the leader may well accept it.
         match cx.groups.get_mut(id.0) {
             Some(group) if group.raft().is_leader() && is_command && level < level_of(submission.body) => {

@@ -6,7 +6,7 @@ use crate::worker::core::{Context, HOUSEKEEPING_TICKS};
 use crate::worker::worker_of;
 use ringfort_cluster::meta::down::relief;
 use ringfort_cluster::meta::load::{Owner, transfers};
-use ringfort_resp::level::AUTOMATIC_RING;
+use ringfort_resp::level::OLDEST_SERVED;
 use ringfort_ring::{Move, NodeId, PartitionId};
 use ringfort_wire::{ClusterMap, GroupId, MetaChange};
 
@@ -25,7 +25,7 @@ impl Balancer {
         let Some(group) = cx.groups.get(GroupId::META.0) else { return Vec::new() };
         let is_current = group.raft().is_leader() && !group.has_inflight() && !group.has_proposable();
         let map = match group.machine() {
-            Machine::Meta(meta) if is_current => meta.map().filter(|map| map.feature_level >= AUTOMATIC_RING),
+            Machine::Meta(meta) if is_current => meta.map().filter(|map| map.feature_level >= OLDEST_SERVED),
             _ => None,
         };
         let Some(map) = map else { return Vec::new() };

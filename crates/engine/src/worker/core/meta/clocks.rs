@@ -9,7 +9,6 @@ use crate::shard::raft::TICK_MS;
 use crate::worker::Shared;
 use crate::worker::cluster_clock::ClusterClock;
 use crate::worker::core::{Context, HOUSEKEEPING_TICKS};
-use ringfort_resp::level::MAJORITY_CLOCK;
 use ringfort_ring::NodeId;
 use ringfort_wire::frame::clock::{ClockReply, ClockRequest};
 use ringfort_wire::{ClusterMap, WireError};
@@ -31,7 +30,6 @@ pub(super) struct Clocks {
 impl Clocks {
     pub(super) fn new(map: &ClusterMap, own: &NodeId) -> Self {
         let time = ClusterTime::own(match other_members(map, own).next() {
-            _ if map.feature_level < MAJORITY_CLOCK => Trust::Guessed,
             Some(_) => Trust::Unknown,
             None => Trust::Agreed,
         });
@@ -53,7 +51,7 @@ impl Meta {
 
     /// Runs at every tick, before the replicas tick. Returns the best fitness that the node's clock allows.
     pub(crate) fn tick_clocks(&mut self, cx: &mut Context, now: Now) -> Fitness {
-        if cx.options.worker == 0 && cx.shared.level() >= MAJORITY_CLOCK {
+        if cx.options.worker == 0 {
             if cx.time.is_every(UPDATE_TICKS) {
                 self.update_cluster_clock(cx, now);
             }
@@ -88,12 +86,12 @@ impl Meta {
             self.clocks.asked_at = Some(cx.time.ticks());
             let mut frame = Vec::new();
             ClockRequest { sent_us: now.boot_us, node: cx.options.node.clone() }.encode(&mut frame);
-            cx.ports.peers.send_to_nodes(MAJORITY_CLOCK, &frame);
+            cx.ports.peers.send_to_nodes(&frame);
         }
     }
 
     fn update_cluster_clock(&mut self, cx: &Context, now: Now) {
-        let Some(map) = cx.shared.map().filter(|map| map.feature_level >= MAJORITY_CLOCK) else { return };
+        let Some(map) = cx.shared.map() else { return };
         let others: Vec<&NodeId> = other_members(&map, &cx.options.node).collect();
         let logged_ms = || cx.groups.iter().map(Group::log_time_ms).max().unwrap_or(0);
         *cx.shared.clock.lock() = Some(self.clocks.cluster_clock.update(&others, logged_ms, now));
@@ -110,10 +108,8 @@ pub(crate) fn handle_clock_request(cx: &mut Context, body: &[u8], now: Now) -> R
 impl Shared {
     /// The cluster's time at `now`, in ms since 1970; `None` while the node waits for the other clocks.
     pub fn time_ms(&self, now: Now) -> Option<u64> {
-        match *self.clock.lock() {
-            Some(status) => (status.time.trust != Trust::Unknown).then(|| status.time.ms(now)),
-            None => (self.level() < MAJORITY_CLOCK).then_some(now.wall_ms),
-        }
+        let time = (*self.clock.lock())?.time;
+        (time.trust != Trust::Unknown).then(|| time.ms(now))
     }
 
     /// Answers a request for this node's clock.

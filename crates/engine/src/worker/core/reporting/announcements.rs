@@ -14,7 +14,6 @@ use crate::shard::raft::TICK_MS;
 use crate::worker::core::Context;
 use crate::worker::leaders::slowness;
 use crate::worker::totals::Totals;
-use ringfort_resp::level;
 use ringfort_session::transaction_stats::PartitionStats;
 use ringfort_wire::leads::{LeaderTerm, Leads};
 use ringfort_wire::request::DATABASES;
@@ -98,7 +97,7 @@ impl Announcements {
 
     /// Announces at once if the use has changed much.
     pub(super) fn check_usage(&mut self, cx: &mut Context, now: Now) {
-        if cx.shared.level() >= level::AUTOMATIC_RING && self.usage.has_news(cx) {
+        if self.usage.has_news(cx) {
             self.announce_usage(cx, now);
         }
     }
@@ -106,7 +105,7 @@ impl Announcements {
     fn announce_usage(&mut self, cx: &mut Context, now: Now) {
         let (usage, mut frame) = (self.usage.measure(cx, now), Vec::new());
         usage.encode(&mut frame);
-        cx.ports.peers.send_to_nodes(level::AUTOMATIC_RING, &frame);
+        cx.ports.peers.send_to_nodes(&frame);
         cx.shared.leaders.receive_usage(usage);
     }
 
@@ -131,11 +130,9 @@ impl Announcements {
         let is_changed = frame != self.frame;
         // A worker that leads nothing says so once, and does not repeat it.
         if is_changed || !leads.leader_terms.is_empty() {
-            cx.ports.peers.send_to_nodes(level::OLDEST_SERVED, &frame);
+            cx.ports.peers.send_to_nodes(&frame);
             // The use comes second, because a node takes it only from the announced leader.
-            if cx.shared.level() >= level::AUTOMATIC_RING {
-                self.announce_usage(cx, now);
-            }
+            self.announce_usage(cx, now);
         }
         if is_changed {
             self.frame = frame;

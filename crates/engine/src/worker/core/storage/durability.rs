@@ -46,7 +46,8 @@ impl Storage {
     pub(crate) fn follow_durability(&mut self, map: &ClusterMap, kept_epoch: u64) {
         // Keep waiting until a change to `buffered` is stored: a start with the older map would trust the log.
         self.durability.is_fsync = map.wants_fsync() || kept_epoch < map.durability_change().epoch();
-        self.log.borrow_mut().set_padding(map.wants_fsync() && map.feature_level >= level::PADDED_LOG);
+        // Until an old cluster has raised itself, its old version must still be able to read the log.
+        self.log.borrow_mut().set_padding(map.wants_fsync() && map.feature_level >= level::OLDEST_SERVED);
     }
 
     /// Takes this worker's next step in a change of the durability; called every 100 ms. Worker 0 reports for the node,

@@ -41,7 +41,7 @@ pub(super) fn group() -> GroupId {
 
 #[test]
 fn keys_expire_after_a_clock_was_ahead_under_the_next_leader_too() {
-    let mut cluster = Cluster::new(&map_with_own_clocks(), 1_000_000);
+    let mut cluster = Cluster::new(&sample_map(), 1_000_000);
     cluster.run(300_000, |_| false);
     let old = cluster.leader();
     cluster.wall_ahead_ms = 7_200_000;

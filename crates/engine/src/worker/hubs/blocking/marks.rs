@@ -89,7 +89,7 @@ impl Marks {
         is_disk_full: bool,
         now_us: u64,
     ) {
-        self.can_mark = group.can_mark_keys() && !is_disk_full;
+        self.can_mark = !is_disk_full;
         if self.grace_until_us.is_none() {
             self.grace_until_us = Some(if machine.awaited().is_empty() { 0 } else { now_us + GRACE_US });
             self.next_sweep_us = now_us + SWEEP_US;

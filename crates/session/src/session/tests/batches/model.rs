@@ -91,8 +91,7 @@ impl Asked {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let mut client =
-            Client::at_level(if seed.is_multiple_of(4) { level::ONE_ORDER - 1 } else { level::NEWEST });
+        let mut client = Client::new();
         client.set("pipeline-order", "connection");
         client.set("atomic-multikey", "yes");
         Self {

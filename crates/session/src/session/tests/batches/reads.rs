@@ -106,15 +106,3 @@ fn the_piece_of_a_very_large_read_joins_no_run() {
     client.session.resume();
     assert_eq!([client.take(), client.answer(0, ONE), client.answer(1, ONE)], ["", "", "exists k k k k"]);
 }
-
-#[test]
-fn without_versions_only_reads_of_one_slot_share_a_run() {
-    let client = &mut Client::at_level(level::ONE_ORDER - 1);
-    client.set("pipeline-order", "connection");
-    assert_eq!(client.send("GET {t}a;GET {t}b;GET c;MGET a b;DBSIZE;GET a"), "get {t}a; get {t}b");
-    client.answer(0, ONE);
-    assert_eq!([(); 4].map(|()| client.answer_last(ONE)), ["get c", "mget a b", "dbsize", "get a"]);
-    client.answer_last(ONE);
-    client.set("atomic-multikey", "yes");
-    assert_eq!([client.send("MGET a b;GET a"), client.answer_last(PAIR)], ["mget a b+", "get a"]);
-}

@@ -52,11 +52,3 @@ fn a_failed_try_stops_the_writes_behind_it() {
     assert_eq!([client.answer(2, &failed(Failure::NotExecuted)), client.answer(3, needs_log())], ["", ""]);
     assert_eq!(client.output(), "-CLUSTERDOWN -TRYAGAIN -TRYAGAIN");
 }
-
-#[test]
-fn a_cluster_below_level_10_gets_no_try() {
-    let client = &mut polling();
-    client.change_map(|map| map.feature_level = level::OLDEST_SERVED);
-    client.set("pipeline-order", "connection");
-    assert_eq!(client.send("LPOP a"), "lpop a");
-}

@@ -199,7 +199,7 @@ fn each_version_of_a_document_is_restored_and_dumped_as_text() {
         b"\x02\x05\x0e{\"a\":[7,true]}\x02\x01\x05\x01x\x05\x01y\0",
         b"\x04\x05\x06\xa1\x61a\x82\x07\xf5\0",
     ] {
-        let mut session = at_level(level::JSON_AND_BLOOM);
+        let mut session = at_level(9);
         assert_eq!(restore(&mut session, "0", &payload(fields), ""), "+OK");
         for len in 1..fields.len() {
             assert_eq!(
@@ -214,10 +214,10 @@ fn each_version_of_a_document_is_restored_and_dumped_as_text() {
 #[test]
 fn a_number_of_valkey_is_refused_instead_of_rounded() {
     let payload = sealed(9, b"\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x1418446744073709551617\0");
-    let reply = restore(&mut at_level(level::JSON_OPERATORS), "0", &payload, "");
+    let reply = restore(&mut at_level(10), "0", &payload, "");
     assert!(reply.starts_with("-ERR JSON number has more digits"), "{reply}");
     assert_eq!(super::modules::restored_len(&payload), Err(reply[1..].to_owned()));
-    assert_eq!(restore(&mut at_level(level::JSON_OPERATORS - 1), "0", &payload, ""), "+OK");
+    assert_eq!(restore(&mut at_level(9), "0", &payload, ""), "+OK");
 }
 
 #[test]
@@ -241,12 +241,12 @@ fn the_estimate_covers_a_short_document_that_grows_much() {
 
 #[test]
 fn only_the_filters_of_redis_are_restored_and_only_at_their_level() {
-    let mut session = at_level(level::JSON_AND_BLOOM);
+    let mut session = at_level(9);
     session.run("BF.INSERT k CAPACITY 1 ITEMS a b c d");
     let payload = dumped(&mut session);
     assert_eq!(restore(&mut session, "0", &payload, "REPLACE"), "+OK");
     assert_eq!(dumped(&mut session), payload);
-    assert!(restore(&mut at_level(level::JSON_AND_BLOOM - 1), "0", &payload, "").contains("'MBbloom--'"));
+    assert!(restore(&mut at_level(8), "0", &payload, "").contains("'MBbloom--'"));
     let of_valkey = sealed(80, b"\x07\x81\x6e\x5a\x28\x99\xf9\x6d\xac\x01\0");
     assert!(restore(&mut session, "0", &of_valkey, "REPLACE").contains("'bloomfltr'"));
 }

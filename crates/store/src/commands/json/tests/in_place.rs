@@ -1,6 +1,6 @@
 //! Large documents, which are changed in place.
 
-use ringfort_resp::{Rules, level};
+use ringfort_resp::Rules;
 use ringfort_testing::Rng;
 
 use super::run;
@@ -42,7 +42,7 @@ fn random_write(random: &mut Rng) -> String {
 
 #[test]
 fn a_change_in_place_gives_the_bytes_of_a_changed_copy() {
-    let (mut copied, mut spliced) = (large(Rules::at(level::OLDEST_SERVED)), large(Rules::NEWEST));
+    let (mut copied, mut spliced) = (large(Rules::at(9)), large(Rules::NEWEST));
     let random = &mut Rng::new(1);
     for _ in 0..40 {
         let writes = [(); 10].map(|()| random_write(random));
@@ -62,7 +62,7 @@ fn a_change_in_place_gives_the_bytes_of_a_changed_copy() {
 #[test]
 fn a_small_change_takes_far_less_work_than_a_copy() {
     for write in ["NUMINCRBY $.n -1", "NUMINCRBY $.n 1", "SET $.new 1", "ARRAPPEND $.rows 1", "DEL $.last"] {
-        let [copied, spliced] = [Rules::at(level::OLDEST_SERVED), Rules::NEWEST].map(|rules| {
+        let [copied, spliced] = [Rules::at(9), Rules::NEWEST].map(|rules| {
             let mut session = large(rules);
             let before = session.store.work();
             run(&mut session, write);

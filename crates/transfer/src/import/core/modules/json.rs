@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use ringfort_json::{Error, Meaning, Path, PathOptions, Syntax, at_once, for_long_numbers};
 use ringfort_resp::commands::is_option;
-use ringfort_resp::{Command, level, parse_i64};
+use ringfort_resp::{Command, parse_i64};
 
 use super::{Cause, Maker, SourceModules};
 use crate::import::core::Write;
@@ -17,26 +17,21 @@ pub(super) const KNOWN_FILTERS: u32 = 20400;
 const DECODED_NAMES: u32 = 80600;
 const CURRENT: u32 = 80800;
 
-/// Translates for one source and one cluster.
+/// Translates for one source.
 pub(super) struct Translator<'a> {
     source: &'a SourceModules,
     options: PathOptions,
-    feature_level: u16,
 }
 
 impl<'a> Translator<'a> {
-    pub(super) fn new(source: &'a SourceModules, feature_level: u16) -> Self {
+    pub(super) fn new(source: &'a SourceModules) -> Self {
         let meaning = match source.maker {
             Maker::Unknown => Meaning::Unknown,
             Maker::Server if source.is_valkey => Meaning::Valkey,
             _ if source.may_be_before(CURRENT) => Meaning::OlderRedis,
             _ => Meaning::Redis,
         };
-        Self {
-            source,
-            options: PathOptions { meaning, keeps_empty_root: source.keeps_empty_root },
-            feature_level,
-        }
+        Self { source, options: PathOptions { meaning, keeps_empty_root: source.keeps_empty_root } }
     }
 
     /// Returns the writes that have the effect of `write`, which names only one key.
@@ -115,11 +110,7 @@ impl<'a> Translator<'a> {
         if may_be_misread || Path::parse(&marked, Syntax::Extended).is_err() {
             return Err(Cause::OtherMeaning);
         }
-        *path = match self.feature_level {
-            level::JSON_OPERATORS.. => marked,
-            _ if self.may_be_valkey() => return Err(Cause::FeatureLevel),
-            _ => PathOptions { meaning: Meaning::Redis, ..self.options }.mark(path),
-        };
+        *path = marked;
         Ok(())
     }
 

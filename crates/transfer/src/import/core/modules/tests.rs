@@ -1,19 +1,19 @@
 //! Translated writes, and their results in a store.
 
-use ringfort_resp::{Protocol, ReplyWriter, Rules, level};
+use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_store::{ApplyContext, Store};
 
 use super::super::rewrite::tests::actions;
 use super::*;
 
 /// Translates a command, whose words have no blanks. A `_` stands for one.
-fn translated(source: &SourceModules, line: &str, feature_level: u16) -> (Vec<Action>, Vec<Refusal>) {
+fn translated(source: &SourceModules, line: &str) -> (Vec<Action>, Vec<Refusal>) {
     let quoted: Vec<_> = line
         .split(' ')
         .map(|word| format!("\"{}\"", word.replace('_', " ").as_bytes().escape_ascii()))
         .collect();
     let mut all = actions(&quoted.join(" ")).unwrap();
-    let refusals = source.translate(&mut all, feature_level);
+    let refusals = source.translate(&mut all);
     (all, refusals)
 }
 
@@ -41,8 +41,7 @@ fn check(source: &SourceModules, table: &str) {
         if document.ends_with('+') {
             run(&mut store, Command::Expire, &[b"k", b"9"]);
         }
-        let (all, refusals) =
-            translated(source, &format!("JSON.{}", write.replacen(' ', " k ", 1)), level::NEWEST);
+        let (all, refusals) = translated(source, &format!("JSON.{}", write.replacen(' ', " k ", 1)));
         let mut is_refused = !refusals.is_empty();
         for action in all {
             let Action::Write(write) = action else { panic!("{case}: {action:?}") };
@@ -155,24 +154,9 @@ fn an_unknown_server_gets_only_what_all_do_alike() {
 #[test]
 fn a_refused_write_names_its_key_and_deletes_only_that() {
     let valkey = SourceModules::new(true, "9.0.0");
-    let (all, refusals) = translated(&valkey, "JSON.MSET a $ 1e-999 b $ 1", level::NEWEST);
+    let (all, refusals) = translated(&valkey, "JSON.MSET a $ 1e-999 b $ 1");
     assert_eq!(refusals, [Refusal { write: "JSON.MSET 'a'".to_owned(), cause: Cause::LongNumber }]);
     assert_eq!(all, actions("DEL a\nJSON.SET b $ 1\nPERSIST b").unwrap());
-}
-
-#[test]
-fn a_cluster_of_an_earlier_level_gets_only_marks_that_it_knows() {
-    let earlier = level::JSON_OPERATORS - 1;
-    let (_, refusals) = translated(&SourceModules::new(true, "9.0.0"), "JSON.DEL k .a", earlier);
-    assert_eq!(refusals[0].cause, Cause::FeatureLevel);
-
-    let mut store = Store::new(0, ringfort_ring::SLOTS - 1);
-    store.set_rules(Rules::at(earlier));
-    for (feature_level, reply) in [(level::NEWEST, "-ERR invalid JSON path"), (earlier, "+OK")] {
-        let (all, _) = translated(&SourceModules::new(false, "7.4.2"), "JSON.SET k $ 1", feature_level);
-        let [Action::Write(write)] = &all[..] else { panic!("{all:?}") };
-        assert!(run(&mut store, Command::JsonSet, &[b"k", &write.args[2], b"1"]).starts_with(reply));
-    }
 }
 
 #[test]
@@ -193,8 +177,8 @@ fn new_filters_get_the_sizes_of_their_source_or_are_refused() {
         (&older, "BF.INSERT k ERROR 0.5 ITEMS a", "DEL k"),
         (&older, "BF.RESERVE k 0.26 9", "DEL k"),
     ] {
-        assert_eq!(translated(source, sent, level::NEWEST).0, actions(expected).unwrap(), "{sent}");
+        assert_eq!(translated(source, sent).0, actions(expected).unwrap(), "{sent}");
     }
-    let (all, _) = translated(&SourceModules::new(true, "9.0.0"), "BF.ADD k a", level::NEWEST);
+    let (all, _) = translated(&SourceModules::new(true, "9.0.0"), "BF.ADD k a");
     assert!(matches!(all[..], [Action::Unsupported(_)]));
 }

@@ -118,7 +118,7 @@ fn a_restore_refuses_writes_with_loading_before_it_refuses_reads_even_after_a_sn
         let id = ringfort_wire::following::FIRST_RESTORE_ID;
         mapped.apply(ringfort_wire::following::Change::Claim { id, databases: 1, version });
     }
-    assert_eq!(p.send(&mapped.encode_command(p.leader.level())), "+OK");
+    assert_eq!(p.send(&mapped.encode_command()), "+OK");
     p.leader.pass_through_snapshot();
     assert!(p.write("SET f v").starts_with("-LOADING"));
     assert!(p.send(&exec(&[], &["SET f v"])).contains("because of: LOADING"));

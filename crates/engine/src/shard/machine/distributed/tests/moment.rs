@@ -170,7 +170,7 @@ fn an_exported_hash_has_no_field_that_an_earlier_hold_would_show() {
 
 #[test]
 fn a_hold_of_an_older_level_has_no_moment() {
-    for (level, replies) in [(level::BOUNDS, "*1|:1"), (level::ONE_MOMENT, "*1|:0")] {
+    for (level, replies) in [(level::BOUNDS, "*1|:1"), (8, "*1|:0")] {
         let mut p = Partition { leader: PartitionMachine::new(SLOTS.0, SLOTS.1), ..Partition::new() }
             .without_follower();
         let (mut builder, mut granted) = (EntryBuilder::default(), Vec::new());
