@@ -41,7 +41,10 @@ pub(crate) fn map(nodes: u16, partitions: u16) -> ClusterMap {
         groups: (0..partitions).map(group).collect(),
         next_replica: 10_000,
         feature_level: ringfort_resp::level::OLDEST_SERVED,
-        settings: Default::default(),
+        // The weaker order keeps commands apart, so that a test sees each one. Tests of the default order clear the settings.
+        settings: [("atomic-multikey", "no"), ("pipeline-order", "key")]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into(),
         moving: Default::default(),
         former_nodes: Default::default(),
         planned_epoch: 1,

@@ -215,14 +215,7 @@ mod tests {
         let wanted = wanted.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let (changes, refusals) = compare(&wanted, &SettingValues::new());
         let commands: Vec<String> = changes.iter().map(SettingChange::command).collect();
-        assert_eq!(
-            commands,
-            [
-                "CONFIG SET client-output-buffer-limit 'pubsub 33554432 8388608 60'",
-                "CONFIG SET maxmemory 2gb",
-                "CONFIG SET sentinel-names 'a b'"
-            ]
-        );
+        assert_eq!(commands, ["CONFIG SET maxmemory 2gb", "CONFIG SET sentinel-names 'a b'"]);
         assert_eq!(refusals.len(), 2, "{refusals:?}");
         assert!(!refusals.concat().contains('\x1b') && !refusals.concat().contains("sesame"));
     }

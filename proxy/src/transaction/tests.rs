@@ -80,7 +80,11 @@ fn shown(command: &[u8]) -> String {
 impl Bench {
     fn new() -> Self {
         let mut host = Upstream::new(1, DEADLINE_US);
-        host.update_map(ClusterMap { feature_level: level::NEWEST, ..testing::map(3, PARTITIONS) });
+        host.update_map(ClusterMap {
+            feature_level: level::NEWEST,
+            settings: [].into(),
+            ..testing::map(3, PARTITIONS)
+        });
         let clients = Clients::new(1, Default::default()).worker(0);
         let coordinator = Coordinator::new(1, DEADLINE_US, clients.clone());
         Self { coordinator, clients, host, now_us: 0, unreachable: Vec::new(), unanswered: Vec::new() }

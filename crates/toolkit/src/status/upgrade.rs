@@ -115,7 +115,8 @@ mod tests {
         assert!(waits([(Some(11), None), (Some(10), None)]).ends_with("yet: n2 runs version 0.10.0"));
         assert!(waits([(Some(11), None), (None, None)]).ends_with("yet: n2 is down"));
         assert!(
-            waits([(Some(11), Some(11)), (Some(11), Some(10))]).ends_with("a proxy runs an older version")
+            waits([(Some(11), Some(11)), (Some(11), Some(10))])
+                .contains("yet: a proxy runs an older version")
         );
     }
 

@@ -63,7 +63,11 @@ impl Bench {
     fn new() -> Self {
         let clients = Clients::new(1, Default::default());
         let mut proxy = Proxy::new(1, 2 * SECOND_US, clients.worker(0));
-        proxy.update_map(ClusterMap { feature_level: level::NEWEST, ..testing::map(3, 16) });
+        proxy.update_map(ClusterMap {
+            feature_level: level::NEWEST,
+            settings: [].into(),
+            ..testing::map(3, 16)
+        });
         (0..3).for_each(|node| assert!(proxy.link_up(link(node), 1, 0)));
         let mut bench =
             Self { proxy, clients, now_us: 0, unread: Default::default(), subscriber: ClientId(0) };

@@ -26,7 +26,11 @@ impl Bench {
     fn new() -> Self {
         let clients = Clients::new(1, Default::default());
         let mut proxy = Proxy::new(1, DEADLINE_US, clients.worker(0));
-        proxy.update_map(ClusterMap { feature_level: level::NEWEST, ..testing::map(3, PARTITIONS) });
+        proxy.update_map(ClusterMap {
+            feature_level: level::NEWEST,
+            settings: [].into(),
+            ..testing::map(3, PARTITIONS)
+        });
         (0..3).for_each(|node| assert!(proxy.link_up(LinkId { node, worker: 0 }, 1, 0)));
         let client = proxy.client_open(clients.accept(1).unwrap(), &Address::default());
         Self { proxy, client, now_us: 0, open: Vec::new() }

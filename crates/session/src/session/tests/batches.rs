@@ -26,7 +26,10 @@ struct Client {
 impl Client {
     fn new() -> Self {
         let mut client = Self { session: session(Mode::Proxy), host: proxy(), taken: Vec::new() };
-        client.change_map(|map| map.feature_level = level::NEWEST);
+        client.change_map(|map| {
+            map.feature_level = level::NEWEST;
+            map.settings.clear();
+        });
         client
     }
 

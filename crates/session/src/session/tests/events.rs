@@ -8,6 +8,7 @@ use crate::events::journal;
 fn events_of(name: &str, input: &str, answer: &str) -> String {
     let (mut session, mut host) = (session(Mode::Proxy), proxy());
     host.map.as_mut().unwrap().feature_level = level::NEWEST;
+    host.map.as_mut().unwrap().settings.clear();
     session.push_input(format!("CLIENT SETNAME {name}\r\n{input}\r\n").as_bytes());
     while let Some(ticket) =
         session.next(&host).map(|command| command.ticket).or_else(|| Some(session.take_meta_request()?.0))
@@ -53,6 +54,7 @@ fn an_event_follows_the_outcome_and_has_no_secret() {
 fn a_flush_has_the_time_that_it_carries_however_late_it_is_executed() {
     let mut host = proxy();
     host.map.as_mut().unwrap().feature_level = level::NEWEST;
+    host.map.as_mut().unwrap().settings.clear();
     host.map.as_mut().unwrap().settings.insert("atomic-multikey".to_owned(), "no".to_owned());
     for (sent_ms, first, later, answer) in
         [(771_000, "MULTI\r\nFLUSHALL", "EXEC\r\n", "*1\r\n+OK\r\n"), (772_000, "FLUSHALL", "", "+OK\r\n")]

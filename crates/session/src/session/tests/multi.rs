@@ -5,6 +5,7 @@ const ABORTED: &str = "-EXECABORT Transaction discarded because of previous erro
 fn newest() -> Fake {
     let mut host = proxy();
     host.map.as_mut().unwrap().feature_level = level::NEWEST;
+    host.map.as_mut().unwrap().settings.clear();
     host
 }
 

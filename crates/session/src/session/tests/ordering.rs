@@ -163,7 +163,7 @@ fn under_connection_order_only_publications_of_one_partition_are_in_flight() {
 
 #[test]
 fn a_cluster_port_keeps_the_order_of_a_connection_only_if_the_setting_is_stored() {
-    let mut map = ClusterMap { feature_level: level::NEWEST, ..testing::map(3, 16) };
+    let mut map = ClusterMap { feature_level: level::NEWEST, settings: [].into(), ..testing::map(3, 16) };
     for sizes in [&[2][..], &[1, 1]] {
         let mut session = session(Mode::Node);
         session.connection.clients.all().follow(&map);

@@ -22,6 +22,7 @@ impl Client {
     fn new() -> Self {
         let mut host = proxy();
         host.map.as_mut().unwrap().feature_level = level::NEWEST;
+        host.map.as_mut().unwrap().settings.clear();
         Self { session: session(Mode::Proxy), host, taken: Vec::new() }
     }
 

@@ -9,6 +9,7 @@ const READ_ONLY: &str = "*6\r\n:1\r\n:1\r\n:1\r\n:1\r\n:0\r\n:1\r\n";
 fn run(session: &mut Session, commands: &str, steps: &[(&str, &str)]) -> String {
     let mut host = proxy();
     host.map.as_mut().unwrap().feature_level = level::NEWEST;
+    host.map.as_mut().unwrap().settings.clear();
     session.push_input(format!("{commands};").replace(';', "\r\n").replace('#', &"a".repeat(40)).as_bytes());
     for (expected, answer) in steps {
         let (mut asked, mut tickets) = (Vec::new(), Vec::new());

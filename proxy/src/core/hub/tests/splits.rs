@@ -26,7 +26,10 @@ impl Bench {
     }
 
     fn decide(&mut self) {
-        let mut map = testing::split(&ClusterMap { feature_level: level::NEWEST, ..testing::map(3, 16) }, 2);
+        let mut map = testing::split(
+            &ClusterMap { feature_level: level::NEWEST, settings: [].into(), ..testing::map(3, 16) },
+            2,
+        );
         map.split_state_mut().number = ATTEMPT;
         assert!(self.proxy.update_map(map));
         self.turn();
