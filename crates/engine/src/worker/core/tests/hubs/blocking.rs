@@ -85,11 +85,14 @@ impl HubLinks {
 #[test]
 fn only_a_leader_that_knows_that_it_leads_calls_a_key_empty() {
     let mut hubs = HubLinks::new();
-    hubs.cluster.run(400_000, |_| false);
-    hubs.enter(hubs.publisher, 1);
-    assert_eq!(hubs.offers(), "");
-    hubs.run();
-    assert_eq!(hubs.offers(), "1 waits");
+    // The first answer also waits for the key's mark in the log, so only the second shows that the lease is checked.
+    for id in [1, 2] {
+        hubs.cluster.run(400_000, |_| false);
+        hubs.enter(hubs.publisher, id);
+        assert_eq!(hubs.offers(), "");
+        hubs.run();
+        assert_eq!(hubs.offers(), format!("{id} waits"));
+    }
 }
 
 #[test]
