@@ -407,7 +407,7 @@ fn waits(map: &ClusterMap, status: &Status, is_stalled: bool) -> String {
         .flat_map(|group| group.seats.iter().filter(|seat| group.joining.contains(&seat.replica)));
     let receivers: Vec<_> = joining.map(|seat| &seat.node).collect();
     let silent =
-        status.nodes.iter().filter(|node| node.state == NodeState::Down && receivers.contains(&node.id));
+        status.nodes.iter().filter(|node| node.state == NodeState::Down && receivers.contains(&&node.id));
     let silent = listed(silent.map(|node| &node.id)).map(|nodes| format!("; no answer from {nodes}"));
     let overdue =
         listed(receivers.into_iter().filter(|_| is_stalled)).map(|nodes| format!("; waiting for {nodes}"));

@@ -202,7 +202,8 @@ impl Saver {
             // Redis refuses a manifest that names a missing part, even if that was empty.
             names.extend(self.files.part_names());
         }
-        for name in sort::distinct(names).iter().filter(|name| self.files.dir.join(name).is_file()) {
+        let names = sort::distinct(names);
+        for name in names.iter().filter(|name| self.files.dir.join(name).is_file()) {
             let path = folder.join(name);
             let parent = files::folder_of(&path);
             files::create_folder(parent).at("create", parent)?;
