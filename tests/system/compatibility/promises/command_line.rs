@@ -108,8 +108,11 @@ pub(super) fn add_variables(program: &str, folders: &[&str], list: &mut List) {
             let text = std::fs::read_to_string(&path).unwrap_or_default();
             // When a line is split at quotes, every second piece is a string literal.
             let quoted = text.lines().flat_map(|line| line.split('"').skip(1).step_by(2));
-            let is_ours =
-                |name: &&str| name.starts_with("RINGFORT_") || ["NO_COLOR", "XDG_STATE_HOME"].contains(name);
+            // A format string makes the names that only a debug build reads.
+            let is_ours = |name: &&str| {
+                name.starts_with("RINGFORT_") && !name.contains('{')
+                    || ["NO_COLOR", "XDG_STATE_HOME"].contains(name)
+            };
             list.extend(quoted.filter(is_ours).map(|name| format!("{program} reads {name}")));
         }
     }
