@@ -15,12 +15,11 @@ pub(crate) const MAY_BE_TWIN: &str = "this cluster is new and empty: if its node
 /// Checks the cluster that was found at the node addresses of `config`. Returns whether it may be a twin.
 ///
 /// # Errors
-/// It is new, and another cluster of its name answers.
+/// It is new and empty, and another cluster of its name answers.
 pub(super) fn check(config: &Config, map: &ClusterMap, status: &Status) -> anyhow::Result<bool> {
-    if map.planned_epoch > 1 {
+    if map.planned_epoch > 1 || status.partitions.iter().any(|partition| partition.keys > 0) {
         return Ok(false);
     }
-    let is_empty = status.partitions.iter().all(|partition| partition.keys == 0);
     let installed = installed::config().and_then(|path| Config::load(&path).ok());
     let old_nodes = installed.iter().filter(|it| it.cluster.name == map.name).flat_map(|it| &it.nodes);
     let address = |node: &NodeConfig| match ringfort_client::tls::installed() {
@@ -35,20 +34,16 @@ pub(super) fn check(config: &Config, map: &ClusterMap, status: &Status) -> anyho
             Ok(other) => other.name == map.name && other.cluster_id != map.cluster_id,
             // All ports of one cluster accept the same logins.
             Err(error) => {
-                is_empty
-                    && matches!(
-                        error.downcast_ref(),
-                        Some(AccessDenied::NoPassword | AccessDenied::WrongPassword)
-                    )
+                matches!(error.downcast_ref(), Some(AccessDenied::NoPassword | AccessDenied::WrongPassword))
             }
         };
         anyhow::ensure!(
             !is_other,
-            "the nodes of the file have formed a new cluster '{}', and another cluster answers at {at}: to move \
+            "the nodes of the file have formed a new, empty cluster '{}', and another cluster answers at {at}: to move \
              that one to these nodes, add --at {at}; if you mean the new one, give --at one of its nodes",
             map.name
         );
         is_in_use |= answer.is_ok_and(|other| other.cluster_id == map.cluster_id);
     }
-    Ok(is_empty && !is_in_use)
+    Ok(!is_in_use)
 }
