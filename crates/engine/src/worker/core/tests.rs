@@ -361,7 +361,8 @@ fn a_wall_clock_that_jumps_puts_no_heartbeat_off_for_long() {
         cluster.run(10_000, |_| false);
     }
     assert_eq!(cluster.led_terms(&[0, 1, 2]), terms, "nobody campaigned");
-    assert!(cluster.wakes.iter().all(|wakes| (90..450).contains(wakes)), "{:?}", cluster.wakes);
+    // The nodes also wake to compare their clocks, but not for every jump.
+    assert!(cluster.wakes.iter().all(|wakes| (90..1_000).contains(wakes)), "{:?}", cluster.wakes);
 }
 
 #[test]

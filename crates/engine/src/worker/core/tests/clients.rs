@@ -54,9 +54,9 @@ fn keys_expire_after_a_clock_was_ahead_under_the_next_leader_too() {
     cluster.run(1_200_000, |n| n == old);
     let new = cluster.leader();
     assert_ne!(new, old);
-    assert_eq!(cluster.call(new, "TTL k"), ":1\r\n");
-    // The new leader counts from when it applied the last entry, which may be after its election.
-    cluster.run(1_800_000, |_| false);
+    // Just under half a second is left.
+    assert_eq!(cluster.call(new, "TTL k"), ":0\r\n");
+    cluster.run(500_000, |_| false);
     assert_eq!(cluster.call(new, "GET k"), "$-1\r\n");
 }
 
