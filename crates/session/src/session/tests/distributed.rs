@@ -46,20 +46,12 @@ fn a_command_that_cannot_be_split_is_a_transaction() {
 }
 
 #[test]
-fn atomic_multikey_makes_transactions_of_split_commands() {
-    for command in [
-        "MSET a 1 b 2",
-        "MSETEX 2 a 1 b 2 EX 9",
-        "MGET a b",
-        "DEL a b",
-        "UNLINK a b",
-        "EXISTS a b",
-        "TOUCH a b",
-    ] {
+fn atomic_multikey_makes_transactions_of_split_writes() {
+    for command in ["MSET a 1 b 2", "MSETEX 2 a 1 b 2 EX 9", "DEL a b", "UNLINK a b"] {
         assert!(!is_distributed(&proxy(), command), "{command}");
         assert!(is_distributed(&atomic(), command), "{command}");
     }
-    for command in ["WATCH a b", "MGET {t}a {t}b", "DEL a", "KEYS *"] {
+    for command in ["WATCH a b", "MGET {t}a {t}b", "DEL a"] {
         assert!(!is_distributed(&atomic(), command), "{command}");
     }
 }

@@ -178,9 +178,12 @@ fn client_order_overrides_the_setting() {
     assert_eq!(pair.say(0, "CLIENT ORDER\r\nCLIENT ORDER slot"), "$3\r\nkey\r\n-ERR syntax error\r\n");
     pair.set("pipeline-order", "connection");
     assert_eq!(pair.say(0, "CLIENT ORDER"), "$10\r\nconnection\r\n");
-    assert_eq!(batches(&mut pair.sessions[0], "GET a;GET b"), [1, 1]);
-    assert_eq!(batches(&mut pair.sessions[0], "CLIENT ORDER KEY;GET a;GET b"), [2]);
-    assert_eq!(batches(&mut pair.sessions[0], "CLIENT ORDER DEFAULT;GET a;GET b"), [1, 1]);
+    // A proxy sends reads together under either order, so a cluster port shows the difference.
+    let mut session = session(Mode::Node);
+    session.connection.clients.all().follow(pair.host.map.as_ref().unwrap());
+    assert_eq!(batches(&mut session, "GET a;GET b"), [1, 1]);
+    assert_eq!(batches(&mut session, "CLIENT ORDER KEY;GET a;GET b"), [2]);
+    assert_eq!(batches(&mut session, "CLIENT ORDER DEFAULT;GET a;GET b"), [1, 1]);
 }
 
 #[test]
