@@ -37,6 +37,8 @@ enum Keyspace<'a> {
 
 /// The closure of a command that has become a task.
 type BoxedBody<T> = Box<dyn for<'a> FnOnce(Inputs<'a>, &'a mut Call<'_>) -> Boxed<'a, T>>;
+/// What stores the result of that closure.
+type BoxedFinish<T> = Box<dyn FnOnce(&mut Store, T)>;
 
 fn boxed<T: 'static>(
     body: impl AsyncFn(Inputs<'_>, &mut Call<'_>) -> Result<T, CommandError> + 'static,
@@ -144,7 +146,7 @@ impl<'a> Reader<'a> {
         args: &[&[u8]],
         protocol: Protocol,
         body: BoxedBody<T>,
-        finish: Box<dyn FnOnce(&mut Store, T)>,
+        finish: BoxedFinish<T>,
     ) -> Task {
         let (database, now_ms) = (self.database, self.now_ms());
         let (kept, places) = self.keep(keys, values);
