@@ -206,6 +206,12 @@ fn a_reply_a_value_or_a_script_that_would_not_fit_is_refused() {
     }
     assert_eq!(client.call("EXISTS {k}made"), ":0\r\n");
 
+    // No partition's part is too large by itself, but all partitions try theirs at once.
+    let padding = b"for i = 1, 600 do redis.call('SETRANGE', 'made:' .. i, 4e6, 'v') end";
+    client.send(&encode(&[b"EVAL", padding, b"0"])).expect("sent");
+    contains(client.reply(), "-TRYAGAIN Too many large transactions").unwrap();
+    assert_eq!(client.call("EXISTS made:1"), ":0\r\n");
+
     let transaction = format!("MULTI; INCR {{k}}count{}; EXEC", "; GET {k}v".repeat(40));
     let replies = pipeline(&mut client, &transaction);
     contains(replies[42].clone(), "a 16th of the smallest node's memory").unwrap();

@@ -31,7 +31,7 @@ pub(super) use claim::LongClaim;
 pub(super) use conditions::Conditions;
 pub(super) use decisions::Decisions;
 pub(in crate::shard) use drafts::DraftAccount;
-pub(super) use drafts::{DRAFT_BYTES_MAX, HoldDraft};
+pub(super) use drafts::{Charge, DRAFT_BYTES_MAX, HoldDraft, WORKER_DRAFT_BYTES_MAX};
 pub use queues::HoldView;
 pub(super) use queues::Sender;
 pub(crate) use queues::{OpId, PATIENCE_MS, Queues};

@@ -22,7 +22,9 @@ use super::install::{Install, can_be_drafted};
 use super::run::Run;
 use super::tried_writes::{TriedWrites, under_hold};
 use crate::shard::machine::always_ok::is_always_ok;
-use crate::shard::machine::distributed::{Conditions, DRAFT_BYTES_MAX, DraftAccount, HoldDraft, OpId};
+use crate::shard::machine::distributed::{
+    Charge, Conditions, DRAFT_BYTES_MAX, DraftAccount, HoldDraft, OpId, WORKER_DRAFT_BYTES_MAX,
+};
 use crate::shard::machine::out_of_memory::{GrowthLimit, name_node};
 use crate::shard::machine::script::Keyspace;
 use crate::shard::machine::sessions::OK;
@@ -87,6 +89,8 @@ struct DryRun {
     out: Vec<u8>,
     /// The steps that installing has taken.
     install_work: u64,
+    /// What the unfinished commands have added to the store so far.
+    charge: Option<Charge>,
 }
 
 enum Phase {
@@ -254,6 +258,7 @@ impl PartitionMachine {
                 protocol,
                 out,
                 install_work: 0,
+                charge: None,
             },
             args[1],
         ))
@@ -298,6 +303,10 @@ impl DryRun {
     ) -> Option<Vec<u8>> {
         loop {
             let work_before = store.work();
+            if matches!(self.phase, Phase::Executing) && !self.charge_growth(store, account) {
+                self.run.end_dry();
+                self.phase = Phase::RollingBack { answer: NO_ROOM_FOR_DRAFT.to_vec() };
+            }
             self.phase = match &mut self.phase {
                 Phase::Installing(install) => {
                     let is_done = draft
@@ -329,6 +338,7 @@ impl DryRun {
                         return None;
                     }
                     (kept.number, kept.growth, kept.charge) = (self.options.number, self.growth.bytes, None);
+                    self.charge = None;
                     let answer = match charge(kept, account, store) {
                         Ok(()) => tried(&self.out, writes, *work, &self.expiry),
                         Err(error) => {
@@ -348,6 +358,18 @@ impl DryRun {
                 return None;
             }
         }
+    }
+
+    /// Counts what the commands have added so far among the worker's drafts, and returns whether there is room for it. All
+    /// partitions of a transaction try at once, and a small node could not hold what each of them may add.
+    fn charge_growth(&mut self, store: &Store, account: &DraftAccount) -> bool {
+        if spare_bytes(store) >= WORKER_DRAFT_BYTES_MAX {
+            return true;
+        }
+        self.charge = None;
+        self.charge =
+            account.charge(store.logical_bytes().saturating_sub(self.growth.start_bytes), spare_bytes(store));
+        self.charge.is_some()
     }
 
     /// Runs the first slices of the commands, and returns the next phase.
@@ -420,6 +442,11 @@ fn is_plain_part(commands: &[u8]) -> bool {
     })
 }
 
+/// The memory that the smallest node has for the drafts of a worker. A copy between slots has its source and its result there.
+fn spare_bytes(store: &Store) -> u64 {
+    2 * u64::from(store.limit().command_bytes)
+}
+
 /// Counts a draft in its worker's account.
 ///
 /// # Errors
@@ -428,10 +455,9 @@ fn charge(draft: &mut HoldDraft, account: &DraftAccount, store: &Store) -> Resul
     if draft.keys.bytes() > DRAFT_BYTES_MAX {
         return Err(Abort::new(Limit::Draft, DRAFT_TOO_LARGE).reply(DISCARDED));
     }
-    // A command that copies between slots has both its source and its result in drafts.
-    let spare_bytes = 2 * u64::from(store.limit().command_bytes);
-    draft.charge =
-        Some(account.charge(draft.keys.bytes(), spare_bytes).ok_or_else(|| NO_ROOM_FOR_DRAFT.to_vec())?);
+    draft.charge = Some(
+        account.charge(draft.keys.bytes(), spare_bytes(store)).ok_or_else(|| NO_ROOM_FOR_DRAFT.to_vec())?,
+    );
     Ok(())
 }
 
