@@ -87,10 +87,11 @@ fn only_a_leader_that_knows_that_it_leads_calls_a_key_empty() {
     let mut hubs = HubLinks::new();
     // The first answer also waits for the key's mark in the log, so only the second shows that the lease is checked.
     for id in [1, 2] {
-        hubs.cluster.run(400_000, |_| false);
+        // A waiter keeps the lease alive, unless the followers are silent for a little less than an election takes.
+        hubs.cluster.run(if id == 1 { 400_000 } else { 370_000 }, |n| id == 2 && n != 0);
         hubs.enter(hubs.publisher, id);
         assert_eq!(hubs.offers(), "");
-        hubs.run();
+        hubs.cluster.run(200_000, |_| false);
         assert_eq!(hubs.offers(), format!("{id} waits"));
     }
 }
