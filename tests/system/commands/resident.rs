@@ -195,7 +195,20 @@ fn a_reply_a_value_or_a_script_that_would_not_fit_is_refused() {
             .starts_with("-ERR the patterns of SORT find more than 16 MiB")
     );
 
+    assert_eq!(client.call(&format!("JSON.SET {{k}}document $ [{}0]", "0,".repeat(999))), "+OK\r\n");
+    assert_eq!(client.call("BF.RESERVE {k}filter 0.01 400 EXPANSION 32768"), "+OK\r\n");
+    let items: String = (0..500).map(|n| format!(" {n}")).collect();
+    client
+        .send(&encode(&[
+            b"JSON.SET",
+            b"{k}document",
+            b"$[*]",
+            format!("\"{}\"", "v".repeat(20_000)).as_bytes(),
+        ]))
+        .expect("sent");
+    contains(client.reply(), "a 16th of the smallest node's memory").unwrap();
     for (line, error) in [
+        (format!("BF.MADD {{k}}filter{items}").as_str(), "a 16th of the smallest node's memory"),
         ("SORT {k}list BY nosort GET {k}* STORE {k}made", "find more than 16 MiB"),
         ("SETRANGE {k}made 20000000 v", "a 16th of the smallest node's memory"),
         ("SETBIT {k}made 160000000 1", "a 16th of the smallest node's memory"),

@@ -204,7 +204,6 @@ fn info(filter: Filter<'_>, chosen: Option<&[u8]>, reply: &mut ReplyWriter<'_>) 
 }
 
 fn create(store: &mut Store, key: &[u8], filter: &BlankFilter) -> Done {
-    store.limit().check_extension(0, filter.len)?;
     store.count_bytes(filter.len);
     store.replace_flat(store.place(key)?, key, Kind::Bloom, &filter.encode());
     Ok(())

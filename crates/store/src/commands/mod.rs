@@ -204,8 +204,12 @@ fn begin(
         Command::ImportPlace => crate::keyspace::import_places::execute(store, args, reply).map(|()| None),
         Command::Put => guests::put(store, args, reply),
         Command::Restore => generic::dump::restore(store, now_ms, args, reply),
-        _ if command.is_json() => json::write(store, command, args, reply),
-        _ if command.is_bloom() => bloom::write(store, command, args, reply),
+        _ if command.is_json() => {
+            store.check_growth(command, args).and_then(|()| json::write(store, command, args, reply))
+        }
+        _ if command.is_bloom() => {
+            store.check_growth(command, args).and_then(|()| bloom::write(store, command, args, reply))
+        }
         _ => Err(CommandError::NotServed),
     }
 }

@@ -10,6 +10,7 @@ use crate::{
         BitAccesses, CopyOptions, GeoQuery, RangeQuery, SortQuery, bloom, json, open_payload, open_stream,
         parse_bit_offset, stream,
     },
+    error::CommandError,
     guests,
     number::parse_i64,
     record::{Kind, LOGICAL_EXPIRY_BYTES, LOGICAL_OVERHEAD_BYTES, Record},
@@ -48,6 +49,15 @@ impl Store {
     /// finds with GET, and for a JSON write with a long text or many matches.
     pub fn growth_max(&self, database: u8, command: Command, args: &[&[u8]]) -> u64 {
         Estimator { store: self, database }.growth_max(command, args)
+    }
+
+    /// Refuses a write to a document or a filter that could add more than a small node can spare. The fixed limits of those
+    /// types suffice for other nodes, which therefore skip the estimate.
+    pub(crate) fn check_growth(&self, command: Command, args: &[&[u8]]) -> Result<(), CommandError> {
+        if self.limit().command_bytes as usize >= VALUE_BYTES_MAX {
+            return Ok(());
+        }
+        self.limit().check_extension(0, self.growth_max(self.database, command, args) as usize)
     }
 }
 

@@ -356,7 +356,8 @@ async fn decode(parts: Parts<'_>, inputs: Inputs<'_>, call: &mut Call<'_>) -> Re
     let has_timed = rules.restores_streams();
     if let Some(pieces) = parts.stream().filter(|_| has_timed) {
         parts.verify(checksum(parts.summed(), &mut call.pace).await)?;
-        let stream = stream::deserialize(pieces, rules, call).await?;
+        let bytes_max = RESTORED_RATIO * limit.command_bytes as usize;
+        let stream = stream::deserialize(pieces, rules, bytes_max, call).await?;
         call.reply.ok();
         return Ok(Restored::Stream(stream));
     }

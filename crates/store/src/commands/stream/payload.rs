@@ -184,10 +184,11 @@ fn spend(encoding: Encoding, out: &[u8], steps: usize, pace: &mut Pace) -> Resul
 pub(in crate::commands) async fn deserialize(
     pieces: StreamPieces<'_>,
     rules: Rules,
+    bytes_max: usize,
     call: &mut Call<'_>,
 ) -> Result<Stream, CommandError> {
     let mut builder = Builder { rules, ..Builder::default() };
-    if let Err(error) = builder.add_all(pieces, &mut call.pace).await {
+    if let Err(error) = builder.add_all(pieces, bytes_max, &mut call.pace).await {
         // The partial stream may be large, so free it incrementally instead of dropping it here.
         call.garbage.push(builder.stream.into_body());
         return Err(error);
@@ -210,7 +211,7 @@ struct Builder {
 }
 
 impl Builder {
-    async fn add_all(&mut self, mut pieces: StreamPieces<'_>, pace: &mut Pace) -> Done {
+    async fn add_all(&mut self, mut pieces: StreamPieces<'_>, bytes_max: usize, pace: &mut Pace) -> Done {
         pieces.derive_entries_read(self.rules.derives_stream_lag());
         let (mut memory, mut left) = (Vec::new(), pieces.bytes_left());
         while let Some(piece) = pieces.next() {
@@ -228,7 +229,7 @@ impl Builder {
                 }
                 other => self.add(other).ok_or(INCONSISTENT)?,
             }
-            if (MADE_BYTES_MAX as u64) < self.stream.logical_bytes() {
+            if self.stream.logical_bytes() > MADE_BYTES_MAX.min(bytes_max) as u64 {
                 return Err(CommandError::RestoreTooLarge);
             }
             pace.spend(2 * CHANGE + (left - pieces.bytes_left()) / READ_BYTES_PER_STEP).await;
