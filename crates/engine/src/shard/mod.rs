@@ -62,7 +62,7 @@ use crate::log::LogEntry;
 pub use divergence::Diverged;
 use error::ApplyCause;
 pub(crate) use error::ApplyError;
-pub use error::{EntryError, SnapshotError};
+pub use error::SnapshotError;
 use fitness::Fitness;
 use lease::Lease;
 use limits::Limits;
