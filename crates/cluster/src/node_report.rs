@@ -44,7 +44,7 @@ pub struct NodeReport {
     /// The node's memory budget; 0 if there is no limit.
     #[serde(default)]
     pub budget_bytes: u64,
-    /// Its budget once the cluster is full, if the data is even. An older node has no other.
+    /// The node's budget in bytes once the cluster is full, if the data is spread evenly.
     pub even_budget_bytes: Option<u64>,
     #[serde(default)]
     pub is_out_of_memory: bool,

@@ -90,7 +90,7 @@ impl Row {
         self.port.is_none_or(|only| only == port)
     }
 
-    #[doc(hidden)]
+    /// Takes the help text from the row's doc comment. The macro that makes a table calls this.
     pub const fn with_help(self, comment: &'static str) -> Self {
         Self { help: comment.trim_ascii_start(), ..self }
     }

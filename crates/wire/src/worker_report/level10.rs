@@ -11,7 +11,7 @@ use crate::request::DATABASES;
 use core::ops::Range;
 use ringfort_ring::PartitionId;
 
-/// Its value is one more than the partition whose databases follow.
+/// The id of an item that names the partition of the following databases, as that partition's number plus one.
 const NEXT_PARTITION: u16 = 65528;
 /// Two ids for each database: its keys, and its expiring keys.
 const KEYS: Range<u16> = 65400..65400 + 2 * DATABASES as u16;
