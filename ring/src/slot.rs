@@ -141,6 +141,7 @@ pub fn crc16(bytes: &[u8]) -> u16 {
 /// there are any), mod 16384, as in Redis Cluster.
 ///
 /// In a cluster with `implied_tags`, a key with a listed prefix has another slot, which CLUSTER KEYSLOT tells.
+#[inline]
 pub fn slot_of(key: &[u8]) -> Slot {
     Slot(crc16(hash_tag(key).unwrap_or(key)) % SLOTS)
 }

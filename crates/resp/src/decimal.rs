@@ -30,6 +30,7 @@ pub fn counted(count: impl ToString, noun: &str) -> String {
 
 /// Parses a decimal integer as Redis's `string2ll` does. Returns `None` on overflow, and for a `+` sign, leading zeros,
 /// `-0` or whitespace.
+#[inline]
 pub fn parse_i64(text: &[u8]) -> Option<i64> {
     let (digits, is_negative) = match text {
         [b'-', digits @ ..] => (digits, true),

@@ -167,6 +167,7 @@ impl<'a> Args<'a> {
     }
 
     /// Iterates over the arguments after the name.
+    #[inline]
     pub fn rest(&self) -> impl ExactSizeIterator<Item = &'a [u8]> + Clone + use<'a> {
         let buf = self.buf;
         self.ranges[1..].iter().map(move |range| &buf[range.clone()])

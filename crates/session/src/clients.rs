@@ -437,6 +437,7 @@ impl Clients {
     }
 
     /// Bytes held for all clients.
+    #[inline]
     pub fn held(&self) -> usize {
         self.memory_limit.held().load(Relaxed)
     }
@@ -682,6 +683,7 @@ impl WorkerClients {
 
     /// Sets the time for this worker's sessions, which read no clock themselves. `now_us` must come from a monotonic
     /// clock that all workers of the process share.
+    #[inline]
     pub fn set_now(&self, now_us: u64) {
         self.me().now_us.store(now_us, Relaxed);
     }
@@ -719,6 +721,7 @@ impl WorkerClients {
 
     /// Takes the keys of the clients for which [`Session::process_signals`](crate::Session::process_signals) must be
     /// called.
+    #[inline]
     pub fn take_signalled(&self) -> Vec<u64> {
         let me = self.me();
         // Copy the lease first, so that the signals of the changes that it needs are among those taken.
@@ -733,6 +736,7 @@ impl WorkerClients {
 
     /// Starts or ends a pause of this worker, in which sessions start no command that needs a partition, and the hub
     /// claims nothing for a blocked client. The host resumes the sessions as after CLIENT PAUSE.
+    #[inline]
     pub fn pause_for_split(&self, is_paused: bool) {
         self.me().is_paused_for_split.store(is_paused, Relaxed);
     }
@@ -763,6 +767,7 @@ impl WorkerClients {
     }
 
     /// Whether a command that took `us` belongs in the slow log.
+    #[inline]
     pub(crate) fn is_slow(&self, us: u64) -> bool {
         u64::try_from(self.clients.limits.slow_us.load(Relaxed)).is_ok_and(|slow_us| us >= slow_us)
     }

@@ -181,6 +181,7 @@ impl Connection {
     }
 
     /// Records the client's latest command and its time, for CLIENT LIST and the idle timeout.
+    #[inline]
     pub(crate) fn asked(&self, spec: &CommandSpec) {
         self.record.asked(spec, self.clients.now_us());
     }
@@ -428,6 +429,7 @@ impl Connection {
         self.record.is_resp3.store(protocol == Protocol::Resp3, Relaxed);
     }
 
+    #[inline]
     pub(crate) fn is_no_touch(&self) -> bool {
         self.record.is_no_touch.load(Relaxed)
     }

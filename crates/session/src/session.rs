@@ -414,6 +414,7 @@ impl Session {
     }
 
     /// Updates the memory accounting, and the buffer sizes that CLIENT LIST shows.
+    #[inline]
     pub(crate) fn update_held(&mut self) {
         self.count_held();
         self.connection.hold(Held {
@@ -514,6 +515,7 @@ impl Session {
     }
 
     /// Drops the decoded input and moves the rest to the front of the buffer.
+    #[inline]
     pub(crate) fn drop_decoded(&mut self) {
         if self.start == self.input.len() {
             self.input.clear();
@@ -565,6 +567,7 @@ impl Session {
     }
 
     /// Returns the bytes to send to the client. More may follow once these are sent.
+    #[inline]
     pub fn output(&self) -> &[u8] {
         if self.is_disconnected || self.lease_wait.holds_output { &[] } else { self.replies.output() }
     }
@@ -596,6 +599,7 @@ impl Session {
     /// Whether the host should close the connection now. Either the last reply is sent, or the client was disconnected,
     /// for example for holding more than its share while all clients exceed
     /// [`CLIENTS_BYTES_MAX`](crate::clients::CLIENTS_BYTES_MAX).
+    #[inline]
     pub fn is_over(&self) -> bool {
         let has_hung_up = self.has_hung_up();
         let is_last = self.is_closing || (self.is_input_ended && self.is_starved) || has_hung_up;

@@ -22,6 +22,7 @@ const ERRORS_MAX: usize = 128;
 const ERROR_BYTES_MAX: usize = 64;
 
 /// The bucket of a duration.
+#[inline]
 fn bucket_of(us: u64) -> usize {
     if us == 0 {
         return 0;
@@ -45,6 +46,7 @@ struct Count(AtomicU64);
 impl Count {
     /// Adds with a separate load and store, which is as cheap as a plain addition. That is correct because there is
     /// only one writer.
+    #[inline]
     fn add(&self, n: u64) {
         self.0.store(self.0.load(Relaxed).wrapping_add(n), Relaxed);
     }
@@ -211,6 +213,7 @@ impl Default for Histogram {
 
 impl Histogram {
     /// Counts a duration.
+    #[inline]
     pub fn record(&mut self, us: u64) {
         self.record_many(us, 1);
     }

@@ -69,6 +69,7 @@ impl ExpiredKey {
 
 impl Store {
     /// Whether a command only reads, even when it is applied from the log.
+    #[inline]
     pub fn is_read(command: Command) -> bool {
         commands::is_read(command)
     }

@@ -55,6 +55,7 @@ pub fn is_wrapped(reply: &[u8]) -> bool {
 }
 
 /// Splits a reply into its list of publications and the reply proper. Returns `None` if it has no list or is malformed.
+#[inline]
 pub fn split(reply: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut r = Reader::new(reply.strip_prefix(&[MARK])?, "publications");
     Some((r.bytes().ok()?, r.rest()))

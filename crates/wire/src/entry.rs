@@ -141,6 +141,7 @@ impl EntryBuilder {
 
     /// Splits the entry at the first operation whose body would take it past `bytes_max`, or after `ops_max`
     /// operations. Returns the rest, or `None` if everything fits. The first operation always stays.
+    #[inline]
     pub fn split_off(&mut self, bytes_max: usize, ops_max: usize) -> Option<Self> {
         if self.bytes_len() <= bytes_max && self.len() <= ops_max {
             return None;
@@ -205,6 +206,7 @@ impl<'a> Entry<'a> {
     }
 
     /// The feature level of an encoded entry; 0 for an empty entry, which does nothing.
+    #[inline]
     pub fn level_of(bytes: &[u8]) -> u16 {
         bytes.first().map_or(0, |&level| level.into())
     }
@@ -213,6 +215,7 @@ impl<'a> Entry<'a> {
     ///
     /// # Errors
     /// The entry is of another draft.
+    #[inline]
     pub fn check_draft(bytes: &[u8]) -> Result<(), level::OtherDraft> {
         bytes.first_chunk().map_or(Ok(()), |encoded| level::decode(u16::from_le_bytes(*encoded)).map(drop))
     }

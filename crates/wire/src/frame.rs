@@ -104,21 +104,25 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads one byte, or fails if none is left.
+    #[inline]
     pub fn u8(&mut self) -> Result<u8, WireError> {
         Ok(self.array::<1>()?[0])
     }
 
     /// Reads a little-endian `u16`, or fails if too few bytes are left.
+    #[inline]
     pub fn u16(&mut self) -> Result<u16, WireError> {
         Ok(u16::from_le_bytes(self.array()?))
     }
 
     /// Reads a little-endian `u32`, or fails if too few bytes are left.
+    #[inline]
     pub fn u32(&mut self) -> Result<u32, WireError> {
         Ok(u32::from_le_bytes(self.array()?))
     }
 
     /// Reads a little-endian `u64`, or fails if too few bytes are left.
+    #[inline]
     pub fn u64(&mut self) -> Result<u64, WireError> {
         Ok(u64::from_le_bytes(self.array()?))
     }
@@ -129,6 +133,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads bytes with a four-byte length prefix, or fails if too few are left.
+    #[inline]
     pub fn bytes(&mut self) -> Result<&'a [u8], WireError> {
         let len = self.u32()? as usize;
         let (head, rest) = self.rest.split_at_checked(len).ok_or_else(|| self.malformed())?;
@@ -162,6 +167,7 @@ pub fn put_map_get(out: &mut Vec<u8>, epoch: u64, wait_ms: u32) {
 }
 
 /// Appends bytes with a four-byte length prefix.
+#[inline]
 pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
     out.extend_from_slice(bytes);

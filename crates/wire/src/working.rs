@@ -65,6 +65,7 @@ pub enum Subject {
 
 impl Timing {
     /// Creates a timing from the µs in queue, commit and execution. Each is capped at 71 minutes.
+    #[inline]
     pub fn new(subject: Subject, times_us: [u64; 3]) -> Self {
         let [queue_us, commit_us, execution_us] = times_us.map(|us| u32::try_from(us).unwrap_or(u32::MAX));
         Self { subject, queue_us, commit_us, execution_us }

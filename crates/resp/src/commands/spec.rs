@@ -412,6 +412,7 @@ impl CommandSpec {
     }
 
     /// Finds a subcommand of this container by its short name, ignoring case.
+    #[inline]
     pub fn subcommand(&self, name: &[u8]) -> Option<&'static Self> {
         self.subcommands.iter().find(|sub| sub.short_name().as_bytes().eq_ignore_ascii_case(name))
     }

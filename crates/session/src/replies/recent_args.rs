@@ -122,6 +122,7 @@ impl RecentArgs {
     }
 
     /// Forgets what was kept before a command.
+    #[inline]
     pub(crate) fn forget_before(&mut self, range: ArgsRange) {
         let before = range.at.saturating_sub(self.start).min(self.bytes.len() as u64);
         self.forgotten = self.forgotten.max(before as usize);

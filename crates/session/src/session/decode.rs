@@ -19,6 +19,7 @@ impl Session {
     ///
     /// Returns `None` if more input is needed, if the session is at a limit ([`Session::wants_next`] says when to
     /// resume), if it is closing, or if a meta request is ready ([`Session::take_meta_request`]).
+    #[inline]
     pub fn next(&mut self, host: &dyn Host) -> Option<ClientCommand<'_>> {
         let handed = match self.mode {
             Mode::Proxy => self.next_in_order(host),

@@ -93,6 +93,7 @@ impl PendingReads {
     }
 
     /// Whether `write` has to wait: put it back into its session until the next command is answered.
+    #[inline]
     pub fn conflicts_with(&self, write: &ClientCommand<'_>) -> bool {
         let mut is_conflict = false;
         if !self.reads.is_empty() {

@@ -99,6 +99,7 @@ impl Store {
     }
 
     /// Like [`Store::touch`], but returns the record's position.
+    #[inline]
     pub(crate) fn touch_at(&mut self, place: KeyPlace, key: &[u8], now_ms: u64) -> Option<RecordPosition> {
         self.count_key(key);
         let tables = self.tables(place)?;

@@ -641,6 +641,7 @@ impl<'a> Expiring<'a> {
 }
 
 /// The hash byte that a bucket stores to filter out other keys. Never 0, which marks a vacant cell.
+#[inline]
 fn tag(hash: u64) -> u8 {
     (hash as u8).max(1)
 }

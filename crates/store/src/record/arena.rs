@@ -565,6 +565,7 @@ impl Arena {
         self.start(object)
     }
 
+    #[inline]
     fn run_start(&self, object: Ref, buckets: usize) -> *mut Bucket {
         assert!(object.offset().is_multiple_of(align_of::<Bucket>()), "buckets are cache lines");
         self.start_of(object, buckets * size_of::<Bucket>()).cast()

@@ -47,6 +47,7 @@ pub enum StepAnswer<'a> {
 
 impl<'a> StepAnswer<'a> {
     /// Appends the answer.
+    #[inline]
     pub fn encode(self, out: &mut Vec<u8>) {
         let mut put = |letter: u8, field: &[u8]| {
             out.push(letter);
@@ -83,6 +84,7 @@ impl<'a> StepAnswer<'a> {
     }
 
     /// Decodes an answer; `None` if it is malformed.
+    #[inline]
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         let (letter, fields) = super::moment::split_first_expiry(bytes).1.split_first()?;
         let mut r = Reader::new(fields, "answer to a step");

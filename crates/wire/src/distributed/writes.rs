@@ -33,6 +33,7 @@ pub enum WriteSource<'a> {
 
 impl<'a> Write<'a> {
     /// Describes a write that has answered `reply` in its `Try`, if that is known.
+    #[inline]
     pub fn new(seed: u64, reply: Option<&[u8]>, source: WriteSource<'a>) -> Self {
         Self { seed, checksum: reply.map_or(0, checksum), hold: 0, source }
     }
@@ -49,6 +50,7 @@ impl<'a> Write<'a> {
     }
 
     /// Whether `reply` may be what the write answered in its `Try`.
+    #[inline]
     pub fn has_replied(&self, reply: &[u8]) -> bool {
         self.checksum == 0 || self.checksum == checksum(reply)
     }
@@ -88,6 +90,7 @@ impl<'a> Writes<'a> {
 impl<'a> Iterator for Writes<'a> {
     type Item = Write<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Write<'a>> {
         let mut r = Reader::new(self.0, "writes of a transaction");
         let (seed, checksum, hold) = (r.u64().ok()?, r.u32().ok()?, r.u8().ok()?);

@@ -162,6 +162,7 @@ impl Session {
 
     /// Whether an unanswered command may still roam. A later command must then take a ticket, by which the session notices
     /// that it has overtaken that command.
+    #[inline]
     pub fn may_roam(&self) -> bool {
         let is_script =
             |ticket| self.replies.asked(ticket).is_some_and(|asked| asked.spec.command.is_script());
