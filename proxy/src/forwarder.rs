@@ -144,7 +144,7 @@ impl Forwarder {
         let (partition, outcome) = self.upstream.handle_reply(link, reply);
         let origins = match outcome {
             Outcome::Nothing => return,
-            Outcome::Deliver(origin) | Outcome::Roams(origin, _) => vec![origin],
+            Outcome::Deliver(origin) | Outcome::CrossesSlots(origin, _) => vec![origin],
             Outcome::DeliverAll(origins) | Outcome::Lost(origins) => origins,
         };
         for origin in origins {

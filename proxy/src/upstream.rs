@@ -85,7 +85,7 @@ pub(crate) enum Outcome {
     /// The reply's payload answers this command.
     Deliver(Origin),
     /// This command, with this encoding, is or contains a script that needs more than its slot. It has changed nothing.
-    Roams(Origin, Vec<u8>),
+    CrossesSlots(Origin, Vec<u8>),
     /// The reply's error answers all of these writes, none of which was executed.
     DeliverAll(Vec<Origin>),
     /// The lane's session is lost, and the outcome of these writes is unknown.

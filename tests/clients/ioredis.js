@@ -55,7 +55,7 @@ const steps = {
     assert.equal(all.length, 500);
   },
   /** The script leaves its slot only when the list names a key, and no later command of the pipeline may overtake it. */
-  async roamingScripts() {
+  async cross_slotScripts() {
     if (!isProxy) return;
     const lua = "local key = redis.call('RPOP', KEYS[1]) return key and redis.call('INCR', key) or 0";
     client.defineCommand("touchNext", { numberOfKeys: 1, lua });

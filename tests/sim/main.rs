@@ -334,7 +334,7 @@ fn distributed_transactions() {
         ("a slot whose keys had two holds", |report| report.distributed.shared_slots),
         ("an attempt that a finisher aborted", |report| report.distributed.finisher_aborts),
         ("writes that a finisher delivered", |report| report.distributed.deliveries),
-        ("a script that roamed", |report| report.distributed.roams),
+        ("a script that crossed slots", |report| report.distributed.crosses_slots),
         ("a further hold that was busy", |report| report.distributed.busy_holds),
         ("an element that moved between slots", |report| report.distributed.moves),
     ];

@@ -244,7 +244,7 @@ rules! {
     /// A replica that moves is exchanged for one in its own zone first.
     10 => exchanges_within_zones,
 
-    /// A script that cannot roam gets an error from KEYS, SCAN and DBSIZE, in place of the keys of its partition.
+    /// A script that cannot cross slots gets an error from KEYS, SCAN and DBSIZE, in place of the keys of its partition.
     11 => refuses_partial_scans,
     /// Replies and scripts are limited by the memory of the smallest node.
     11 => fits_commands_to_memory,

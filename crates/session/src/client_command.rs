@@ -33,7 +33,7 @@ pub struct Args<'a> {
     /// Whether the command is a script whose reply must list its commands for MONITOR.
     pub(crate) is_monitored: bool,
     /// Whether the command is a script that the host can run as a distributed transaction if it needs more than its slot.
-    pub(crate) may_roam: bool,
+    pub(crate) may_cross_slots: bool,
     /// Whether the command is a write that its leader alone may acknowledge.
     pub(crate) is_acceptable: bool,
     /// Whether the command is a script or an EXEC that [asks for a report](CommandBody::mark_for_report).
@@ -71,7 +71,7 @@ impl<'a> Args<'a> {
             ranges,
             database,
             is_monitored: false,
-            may_roam: false,
+            may_cross_slots: false,
             is_acceptable: false,
             wants_report: false,
             is_unordered: false,
@@ -116,7 +116,7 @@ impl<'a> Args<'a> {
         }
         let has_trailer = self.trailer != Trailer::None;
         if self.is_monitored
-            | self.may_roam
+            | self.may_cross_slots
             | self.is_acceptable
             | self.wants_report
             | self.is_batch
@@ -134,8 +134,8 @@ impl<'a> Args<'a> {
         if self.is_monitored {
             CommandBody::mark_monitored(body);
         }
-        if self.may_roam {
-            CommandBody::mark_roaming(body);
+        if self.may_cross_slots {
+            CommandBody::mark_cross_slot(body);
         }
         if self.wants_report {
             CommandBody::mark_for_report(body);

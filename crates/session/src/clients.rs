@@ -604,10 +604,10 @@ impl Clients {
         self.script_flushes.load(Relaxed)
     }
 
-    /// Reports to every worker's script cache that a script has roamed.
-    pub(crate) fn remember_roaming(&self, script: ScriptUse) {
+    /// Reports to every worker's script cache that a script has crossed slots.
+    pub(crate) fn remember_cross_slot(&self, script: ScriptUse) {
         for worker in self.workers.iter() {
-            worker.scripts.lock().pipelining.record_roaming(script);
+            worker.scripts.lock().pipelining.record_cross_slot(script);
         }
     }
 

@@ -14,7 +14,7 @@ pub use queued::{OwnedCommand, QueuedCommands};
 
 use crate::clients::hot_keys::Sample;
 use crate::commands::pubsub;
-use crate::commands::script::{Request, roaming};
+use crate::commands::script::{Request, cross_slot};
 use crate::dispatch::{Dispatch, cross_slot, slots_of};
 use crate::replies::recent_args;
 use crate::session::{Due, Pending};
@@ -26,7 +26,7 @@ use ringfort_resp::{
 };
 use ringfort_wire::carried::reports::Publishes;
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::script::ROAMS;
+use ringfort_wire::script::CROSSES_SLOTS;
 use transaction::{Step, Transaction};
 
 const OK: &[u8] = b"+OK\r\n";
@@ -127,7 +127,7 @@ impl Session {
         let is_monitored = line.is_some() && spec.command.is_script();
         let wants_report = spec.command.is_script()
             && self.connection.tracks_script(Ticket(self.replies.last_ticket().0.wrapping_add(1)));
-        let args = Args { is_monitored, wants_report, ..roaming::mark(spec, args, host) };
+        let args = Args { is_monitored, wants_report, ..cross_slot::mark(spec, args, host) };
         let args = self.flush.attach(spec, args);
         multi.calls_functions |= spec.command.is_function_call();
         let is_about_replies =
@@ -259,7 +259,7 @@ impl Session {
                 }
                 // No command may overtake a distributed transaction, which is not sent as one request. A script may turn out
                 // to need one.
-                if multi.slots() == Slots::Many || multi.may_roam {
+                if multi.slots() == Slots::Many || multi.may_cross_slots {
                     self.batch.require();
                 }
                 if multi.is_mixed && multi.spec().is_write {
@@ -296,10 +296,10 @@ impl Session {
 
     /// Handles the partition's reply to EXEC.
     pub(crate) fn answer_exec(&mut self, ticket: Ticket, mut multi: Box<Transaction>, answer: Answer<'_>) {
-        if matches!(answer, Answer::Copied(ROAMS)) && multi.slots() != Slots::Many {
+        if matches!(answer, Answer::Copied(CROSSES_SLOTS)) && multi.slots() != Slots::Many {
             multi.distribute();
             self.pending.insert(ticket, Pending::Exec(multi));
-            return self.hold_roaming(ticket);
+            return self.hold_cross_slot(ticket);
         }
         self.executing_bytes -= multi.held_bytes;
         let without_lists = multi

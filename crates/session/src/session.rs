@@ -127,7 +127,7 @@ pub(crate) enum Due {
 pub(crate) enum Next {
     /// A command just decoded, which starts at `Session::last_start` in the input.
     Decoded(&'static CommandSpec, Slots),
-    /// Like `Decoded`, for a script that [may roam](script::roaming) but is not awaited.
+    /// Like `Decoded`, for a script that [may cross slots](script::cross_slot) but is not awaited.
     Script(&'static CommandSpec, Slots),
     /// An EXEC or a script job, stored in `Session::pending` under this ticket.
     Exec(Ticket),
@@ -143,7 +143,7 @@ pub(crate) enum Handed {
         ticket: Ticket,
         spec: &'static CommandSpec,
         slots: Slots,
-        may_roam: bool,
+        may_cross_slots: bool,
         is_acceptable: bool,
         wants_version: bool,
     },
@@ -232,7 +232,7 @@ pub struct Session {
     pub(crate) pending: BTreeMap<Ticket, Pending>,
     pub(crate) due: Option<Due>,
     /// Nothing is decoded while this has a command.
-    pub(crate) roaming: script::roaming::Roaming,
+    pub(crate) cross_slot: script::cross_slot::CrossSlotScripts,
     pub(crate) publishers: Publishers,
     pub(crate) batch: Batch,
     pipeline: resends::Pipeline,
@@ -287,7 +287,7 @@ impl Session {
             recent_args: RecentArgs::default(),
             pending: BTreeMap::new(),
             due: None,
-            roaming: Default::default(),
+            cross_slot: Default::default(),
             publishers: Publishers::default(),
             batch: Batch::default(),
             pipeline: Default::default(),
@@ -384,7 +384,7 @@ impl Session {
             && !self.is_disconnected
             && self.awaited.is_none()
             && (!self.batch.is_closed() || self.replies.unanswered() == 0)
-            && self.roaming.is_empty()
+            && self.cross_slot.is_empty()
             && !self.is_paused
             && self.executing_bytes < TRANSACTION_BYTES_MAX
             && self.replies.unanswered() < self.pipeline_max

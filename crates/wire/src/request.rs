@@ -28,7 +28,7 @@
 //! | --- | --- | --- |
 //! | 0 | 2 | number of the command |
 //! | 2 | 1 | bits 0 and 1: protocol of the reply, 2 or 3, or 0 or 1 for a [monitored](crate::monitored) script; bits 2 to 6: the database; bit 7: no touch |
-//! | 3 | 4 | count of arguments, the name not included; bit 31: a script that [may roam](CommandBody::mark_roaming), an EXEC that [is a batch](CommandBody::mark_batch), or a [claim](CommandBody::mark_claim); bit 30: a write that [may be accepted](CommandBody::mark_acceptable), or a read that [asks for its version](CommandBody::mark_for_version); bits 24 to 29: the mark of an [import](CommandBody::mark_import); bit 23: a script with [rights](CommandBody::append_rights) |
+//! | 3 | 4 | count of arguments, the name not included; bit 31: a script that [may cross slots](CommandBody::mark_cross_slot), an EXEC that [is a batch](CommandBody::mark_batch), or a [claim](CommandBody::mark_claim); bit 30: a write that [may be accepted](CommandBody::mark_acceptable), or a read that [asks for its version](CommandBody::mark_for_version); bits 24 to 29: the mark of an [import](CommandBody::mark_import); bit 23: a script with [rights](CommandBody::append_rights) |
 //! | 7 | .. | each argument: length (4), bytes |
 //! | .. | n + 4 | only with bit 23: the encoded [rights](crate::acl::Rights) of the script's user, then their length |
 //!
@@ -293,20 +293,20 @@ const NO_TOUCH: u8 = 0x80;
 const UNMONITORED: u8 = 0x02;
 /// Offset of the highest byte of the count of arguments.
 const ARGC_TOP_AT: usize = 6;
-/// The bit of the count of arguments that marks a script that may roam. No command has that many arguments.
-const MAY_ROAM: u32 = 1 << 31;
+/// The bit of the count of arguments that marks a script that may cross slots. No command has that many arguments.
+const MAY_CROSS_SLOTS: u32 = 1 << 31;
 /// The bit of the count of arguments that marks a write which the leader alone may acknowledge.
 const ACCEPTABLE: u32 = 1 << 30;
 /// The bit of the count of arguments by which a script or an EXEC asks for a report in front of its reply. It can be the
 /// bit of [`ACCEPTABLE`], because a leader never acknowledges those commands alone.
 const WANTS_REPORT: u32 = ACCEPTABLE;
 /// The bit of the count of arguments by which an EXEC says that its session has no PUBLISH, only SPUBLISH. It can be the bit of
-/// [`MAY_ROAM`], because only the scripts inside an EXEC have that mark.
-const UNORDERED: u32 = MAY_ROAM;
+/// [`MAY_CROSS_SLOTS`], because only the scripts inside an EXEC have that mark.
+const UNORDERED: u32 = MAY_CROSS_SLOTS;
 /// The bit of the count of arguments that marks an EXEC as a batch. A batch asks for no report, and so cannot be [`UNORDERED`].
-const BATCH: u32 = MAY_ROAM;
+const BATCH: u32 = MAY_CROSS_SLOTS;
 /// The bit of the count of arguments that marks the claim of a blocked client, which is neither a script nor an EXEC.
-const CLAIM: u32 = MAY_ROAM;
+const CLAIM: u32 = MAY_CROSS_SLOTS;
 /// The bit of the count of arguments by which a read asks for its version. No read is [`ACCEPTABLE`].
 const WANTS_VERSION: u32 = ACCEPTABLE;
 /// The bits of the count of arguments that hold the mark of an import.
@@ -314,7 +314,7 @@ const IMPORT_MARK: u32 = 63 << 24;
 /// The bit of the count of arguments that marks a script which is followed by the rights of its user, or a flush
 /// which is followed by its [time](crate::flush).
 const HAS_RIGHTS: u32 = 1 << 23;
-const ARGC_BITS: u32 = !(MAY_ROAM | ACCEPTABLE | IMPORT_MARK | HAS_RIGHTS);
+const ARGC_BITS: u32 = !(MAY_CROSS_SLOTS | ACCEPTABLE | IMPORT_MARK | HAS_RIGHTS);
 /// Position of the database in the protocol byte, from level 5 on.
 const DATABASE_SHIFT: u8 = 2;
 const DATABASE_BITS: u8 = (DATABASES - 1) << DATABASE_SHIFT;
@@ -365,17 +365,17 @@ impl<'a> CommandBody<'a> {
     }
 
     /// Marks an encoded script whose sender can run it as a distributed transaction. If the script needs more than its
-    /// slot, it is undone and answers [`ROAMS`](crate::script::ROAMS).
-    pub fn mark_roaming(body: &mut [u8]) {
+    /// slot, it is undone and answers [`CROSSES_SLOTS`](crate::script::CROSSES_SLOTS).
+    pub fn mark_cross_slot(body: &mut [u8]) {
         if let Some(byte) = body.get_mut(ARGC_TOP_AT) {
-            *byte |= MAY_ROAM.to_le_bytes()[3];
+            *byte |= MAY_CROSS_SLOTS.to_le_bytes()[3];
         }
     }
 
-    /// Whether the command has the [mark](Self::mark_roaming) of a script that may roam.
+    /// Whether the command has the [mark](Self::mark_cross_slot) of a script that may cross slots.
     #[inline]
-    pub fn may_roam(&self) -> bool {
-        self.argc & MAY_ROAM != 0
+    pub fn may_cross_slots(&self) -> bool {
+        self.argc & MAY_CROSS_SLOTS != 0
     }
 
     /// Marks an encoded write whose client is content with `acknowledge leader`, so that its leader may
@@ -642,7 +642,7 @@ mod tests {
         assert!(!CommandBody::is_acceptable(&command));
         CommandBody::mark_acceptable(&mut command);
         let body = CommandBody::decode(&command).unwrap();
-        assert!(CommandBody::is_acceptable(&command) && !body.may_roam());
+        assert!(CommandBody::is_acceptable(&command) && !body.may_cross_slots());
         assert_eq!((body.two_args(), &body.args().unwrap()[..]), (Some(args), &args[..]));
     }
 

@@ -34,7 +34,7 @@ pub const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 ///
 /// No reply in RESP begins like this, so a script cannot forge it. To a `Try` the same byte is
 /// [`StepAnswer::Elsewhere`](crate::distributed::StepAnswer::Elsewhere).
-pub const ROAMS: &[u8] = b"E";
+pub const CROSSES_SLOTS: &[u8] = b"E";
 
 /// The error of a script without KEYS whose first key belongs to another partition. The slot is appended. The script
 /// has changed nothing.

@@ -140,7 +140,7 @@ impl Proxy {
                     self.trace_slow(mark, link, PartitionId(p), origin);
                 }
             }
-            Outcome::Roams(origin, body) => self.answer_roaming(origin, &body),
+            Outcome::CrossesSlots(origin, body) => self.answer_cross_slot(origin, &body),
             Outcome::DeliverAll(origins) => {
                 origins.into_iter().for_each(|origin| self.deliver(origin, Answer::Copied(bytes)))
             }
@@ -209,10 +209,10 @@ impl Proxy {
 
     /// Returns a script that needs more than its slot to its session, which hands it on as a distributed transaction.
     #[cold]
-    fn answer_roaming(&mut self, origin: Origin, body: &[u8]) {
+    fn answer_cross_slot(&mut self, origin: Origin, body: &[u8]) {
         let Origin::Whole { client: id, ticket, .. } = origin else { return };
         let Some(client) = self.clients.get_mut(id) else { return };
-        client.session.answer_roaming(ticket, body);
+        client.session.answer_cross_slot(ticket, body);
         client.reads.remove(ticket);
         client.is_held = false;
         self.plan_decode(id);

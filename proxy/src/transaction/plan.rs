@@ -139,7 +139,7 @@ impl Plan {
             plan.divide(command)
         };
         plan.adopt_met_slots();
-        // The session sends the scripts of a single slot to their partition first, so these scripts have roamed.
+        // The session sends the scripts of a single slot to their partition first, so these scripts have crossed slots.
         plan.is_interactive |=
             has_scripts && plan.parts.iter().map(|part| part.slots.len()).sum::<usize>() <= 1;
         let is_small = command.args.body_bytes() <= INTERACTIVE_BATCH_BYTES_MAX;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ringfort_session::link::LinkId;
 use ringfort_wire::map::split::NOT_EXECUTED;
 use ringfort_wire::request::ReplyPart;
-use ringfort_wire::script::ROAMS;
+use ringfort_wire::script::CROSSES_SLOTS;
 use ringfort_wire::{FrameKind, Reply, Status, WireError, carried, frame};
 
 /// Maximum number of command buffers that are kept for reuse.
@@ -113,8 +113,8 @@ impl Upstream {
     fn deliver(&mut self, call: Option<Call<Origin>>, status: Status<'_>) -> Outcome {
         let Some(Call { origin, mut body, .. }) = call else { return Outcome::Nothing };
         self.calls -= 1;
-        if let (Status::Done(ROAMS), Origin::Whole { .. }) = (status, origin) {
-            return Outcome::Roams(origin, body);
+        if let (Status::Done(CROSSES_SLOTS), Origin::Whole { .. }) = (status, origin) {
+            return Outcome::CrossesSlots(origin, body);
         }
         if body.capacity() <= SPARE_BYTES_MAX && self.spares.len() < SPARES_MAX {
             body.clear();

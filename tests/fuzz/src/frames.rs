@@ -240,8 +240,8 @@ fn command(bytes: &[u8]) {
         if body.is_monitored() {
             CommandBody::mark_monitored(&mut again);
         }
-        if body.may_roam() {
-            CommandBody::mark_roaming(&mut again);
+        if body.may_cross_slots() {
+            CommandBody::mark_cross_slot(&mut again);
         }
         // The bit of `acknowledge leader` is asked for without decoding, and has no meaning in a step of a transaction.
         if bytes[6] & 0x40 != 0 {

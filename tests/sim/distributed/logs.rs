@@ -37,7 +37,7 @@ pub(crate) struct Counts {
     /// Snapshots with holds that were sent to other replicas.
     pub(crate) snapshots: u64,
     /// Logged scripts that were undone because they needed more than their slot.
-    pub(crate) roams: u64,
+    pub(crate) crosses_slots: u64,
     /// Holds that were busy after their attempt had sent a `Try`.
     pub(crate) busy_holds: u64,
     /// `Try` steps that a leader has refused for want of their draft, although their hold was granted.
@@ -264,7 +264,7 @@ impl Logs {
         for (op, answer) in ops.iter().zip(&answers).filter(|(op, _)| op.kind == OpKind::Command) {
             match (step_of(op.body), answer) {
                 (None, None) => self.counts.waiting_writes += 1,
-                (None, Some(answer)) => self.counts.roams += u64::from(has_roamed(answer)),
+                (None, Some(answer)) => self.counts.crosses_slots += u64::from(has_crossed_slots(answer)),
                 (Some(_), Some(answer)) => {
                     let step = Step::decode(op.body).unwrap();
                     if let Step::Renew { ids } = &step {
@@ -428,7 +428,7 @@ impl Partition {
         self.machine.seal().map(|seal| seal.number)
     }
 
-    /// Applies an entry, and checks the slots that stay held and the scripts that roam. Returns the reply to each operation, or
+    /// Applies an entry, and checks the slots that stay held and the scripts that cross slots. Returns the reply to each operation, or
     /// `None` if it waits.
     fn apply(
         &mut self,
@@ -473,7 +473,7 @@ impl Partition {
         // run in the entry too.
         if let Some((before, waiting_writes)) = before
             && waiting_writes == laws::waiting_writes(&self.machine)
-            && commands.all(|(_, answer)| answer.as_deref().is_some_and(has_roamed))
+            && commands.all(|(_, answer)| answer.as_deref().is_some_and(has_crossed_slots))
         {
             laws::unchanged_elsewhere(before, self.machine.store().digest())?;
         }
@@ -537,6 +537,6 @@ fn has_only_scripts(ops: &[Op<'_>]) -> bool {
     ops.iter().any(is_script) && ops.iter().all(|op| is_script(op) || op.kind == OpKind::Limit)
 }
 
-fn has_roamed(reply: &[u8]) -> bool {
+fn has_crossed_slots(reply: &[u8]) -> bool {
     StepAnswer::decode(reply) == Some(StepAnswer::Elsewhere)
 }

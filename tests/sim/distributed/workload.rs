@@ -73,7 +73,7 @@ pub(crate) struct Workload {
     pools: Pools,
     /// The number of requests so far for [`moments`]; `None` if eviction would break their law.
     timed: Option<usize>,
-    /// The number of scripts so far that may roam.
+    /// The number of scripts so far that may cross slots.
     scripts: u64,
     /// The round trips of a long script.
     round_trips: u64,

@@ -60,13 +60,13 @@ pub(crate) fn run_as_tried(differing_writes: u64) -> CheckResult {
     })
 }
 
-/// A script that answers that it roams has changed nothing, because its proxy runs it again. `before` and `now` are digests
+/// A script that answers that it crosses slots has changed nothing, because its proxy runs it again. `before` and `now` are digests
 /// of the partition's keys.
 ///
 /// # Errors
 /// A write of the script has stayed.
 pub(crate) fn unchanged_elsewhere(before: u64, now: u64) -> CheckResult {
-    require("a script that roams leaves its partition unchanged", before == now, || {
+    require("a script that crosses slots leaves its partition unchanged", before == now, || {
         format!("digests {before:016x} and {now:016x}")
     })
 }

@@ -34,7 +34,7 @@ pub(super) enum Form {
     /// A plain MGET with a last key that starts with [`LEADING_MARK`].
     Leading,
     Exec,
-    /// A script that declares so many of its two keys. With one it roams, unless they share a slot.
+    /// A script that declares so many of its two keys. With one it crosses slots, unless they share a slot.
     Script(usize),
 }
 

@@ -193,7 +193,7 @@ impl World {
         let names: Vec<_> = keys.iter().map(|key| KEYS[*key]).collect();
         self.numbered.runs.push(Run { writer, keys, values: Vec::new() });
         let declared = 1 + self.rng.index(names.len());
-        // A script that roams gets a text of its own, because pipelines wait behind a text that has roamed.
+        // A script that crosses slots gets a text of its own, because pipelines wait behind a text that has crossed slots.
         let script = format!(
             "EVAL \"{SCRIPT} --{}\" {declared} {} {number} {}",
             names.len() - declared,

@@ -198,7 +198,7 @@ impl Report {
             ("distributed_finisher_aborts", self.distributed.finisher_aborts),
             ("distributed_deliveries", self.distributed.deliveries),
             ("distributed_snapshots", self.distributed.snapshots),
-            ("distributed_roams", self.distributed.roams),
+            ("distributed_crosses_slots", self.distributed.crosses_slots),
             ("distributed_busy_holds", self.distributed.busy_holds),
             ("distributed_shared_slots", self.distributed.shared_slots),
             ("distributed_lost_drafts", self.distributed.lost_drafts),
@@ -317,7 +317,7 @@ impl Report {
         self.distributed.finisher_aborts += other.distributed.finisher_aborts;
         self.distributed.deliveries += other.distributed.deliveries;
         self.distributed.snapshots += other.distributed.snapshots;
-        self.distributed.roams += other.distributed.roams;
+        self.distributed.crosses_slots += other.distributed.crosses_slots;
         self.distributed.busy_holds += other.distributed.busy_holds;
         self.distributed.shared_slots += other.distributed.shared_slots;
         self.distributed.lost_drafts += other.distributed.lost_drafts;
@@ -445,12 +445,20 @@ impl std::fmt::Display for Report {
             self.follower_reads,
             self.rests
         )?;
-        let Counts { commits, restarts, waiting_writes, finisher_aborts, deliveries, roams, moves, .. } =
-            self.distributed;
+        let Counts {
+            commits,
+            restarts,
+            waiting_writes,
+            finisher_aborts,
+            deliveries,
+            crosses_slots,
+            moves,
+            ..
+        } = self.distributed;
         write!(
             f,
             "; {commits} distributed transactions committed, {restarts} started again, {finisher_aborts} aborted by \
-             finishers, {deliveries} deliveries, {waiting_writes} writes waited, {roams} scripts roamed, {moves} elements moved"
+             finishers, {deliveries} deliveries, {waiting_writes} writes waited, {crosses_slots} scripts crossed slots, {moves} elements moved"
         )
     }
 }

@@ -217,12 +217,12 @@ impl Link {
         let refs: Vec<&Words> = all.iter().collect();
         send(&mut self.reference, &refs);
         // A script that leaves its slot unexpectedly answers TRYAGAIN if commands were sent behind it.
-        let may_roam = |words: &Words| {
+        let may_cross_slots = |words: &Words| {
             let command = commands::lookup(&words[0]).map(|spec| spec.command);
             command.is_some_and(|command| command.is_script() || command == Command::Exec)
         };
         let mut ours = Replies::new();
-        for part in all.split_inclusive(|words| awaits_scripts && may_roam(words)) {
+        for part in all.split_inclusive(|words| awaits_scripts && may_cross_slots(words)) {
             match endpoint.map(|endpoint| &mut self.ours.clients[endpoint]) {
                 None => ours.extend(self.ours.run(part)),
                 Some(client) => {

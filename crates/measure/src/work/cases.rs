@@ -71,7 +71,7 @@ impl Case {
             true => encode(self.spec.command, &words[1..]),
             false => encode(Command::Eval, [SCRIPT, "1", TAG].map(Vec::from).iter().chain(&words)),
         };
-        // From level 11 on, only a script that may roam or is in an unsharded database reads all keys. It is charged alike.
+        // From level 11 on, only a script that may cross slots or is in an unsharded database reads all keys. It is charged alike.
         let reads_all_keys = matches!(self.spec.command, Command::DbSize | Command::Keys | Command::Scan);
         let level_max = if reads_all_keys { 10 } else { level::NEWEST };
         Prepared { setup, keys, command, is_direct: self.is_direct, level_max }

@@ -16,7 +16,7 @@ use ringfort_resp::decode::split_whole;
 use ringfort_resp::{Command, CommandSpec, ErrorClass, ReplyWriter, discard_cause, reply};
 use ringfort_ring::Slot;
 use ringfort_wire::monitored;
-use ringfort_wire::script::ROAMS;
+use ringfort_wire::script::CROSSES_SLOTS;
 
 /// The commits that a transaction over several slots takes one after the other. Writes that need no more go one by one.
 const TRANSACTION_COMMITS: usize = 3;
@@ -40,7 +40,7 @@ pub(super) struct Limit {
     /// The last entry that must go alone.
     alone_through: Option<Ticket>,
     /// Whether a script among the next writes has needed more than its slot.
-    has_roamed: bool,
+    has_crossed_slots: bool,
     /// The slot of the last step and its reply, if that was refused because memory is full.
     full: Option<(Slot, Vec<u8>)>,
 }
@@ -54,7 +54,7 @@ impl Limit {
 
 impl Default for Limit {
     fn default() -> Self {
-        Self { entries: PIPELINE_MAX, alone_through: None, has_roamed: false, full: None }
+        Self { entries: PIPELINE_MAX, alone_through: None, has_crossed_slots: false, full: None }
     }
 }
 
@@ -166,7 +166,8 @@ impl Session {
 
     /// Joins the next entries into an EXEC; `None` if the first one goes alone.
     pub(super) fn join_writes(&mut self, host: &dyn Host) -> Option<Handed> {
-        let (start, has_roamed) = (self.batch.sent, core::mem::take(&mut self.batch.writes.has_roamed));
+        let (start, has_crossed_slots) =
+            (self.batch.sent, core::mem::take(&mut self.batch.writes.has_crossed_slots));
         let (entries, limit) = (&self.batch.entries, &self.batch.writes);
         let first = &entries[start];
         if !matches!(first.kind, Kind::Write | Kind::Exec(_)) || Some(first.ticket) <= limit.alone_through {
@@ -183,7 +184,7 @@ impl Session {
         let joined = Joined {
             entries: start..end,
             spec: if is_write { &WRITING_EXEC } else { Command::Exec.spec() },
-            slots: if has_roamed { Slots::Many } else { slots },
+            slots: if has_crossed_slots { Slots::Many } else { slots },
             args: [0..0, 0..0, first.bytes.start..entries[end - 1].bytes.end],
             is_of_cache: host.map().is_some_and(|map| map.empties_lost_partitions()),
             sent_us: self.connection.clients.now_us(),
@@ -254,8 +255,8 @@ impl Session {
     fn retry_joined(&mut self, joined: &Joined, refusal: &[u8]) {
         let (batch, count) = (&mut self.batch, joined.entries.len());
         batch.sent = joined.entries.start;
-        if refusal == ROAMS && joined.slots != Slots::Many {
-            batch.writes.has_roamed = true;
+        if refusal == CROSSES_SLOTS && joined.slots != Slots::Many {
+            batch.writes.has_crossed_slots = true;
             return;
         }
         batch.writes.entries = (count / 2).max(1);

@@ -6,14 +6,14 @@
 //! exception, because its job is a single request. While somebody monitors, every script is a job. So is each
 //! script of a restricted user, whose rights travel with it, and each of a client that tracks keys.
 //!
-//! No command may overtake a script that needs more than its slot; see [`roaming`]. Under the order `key`, a script is a job
+//! No command may overtake a script that needs more than its slot; see [`cross_slot`]. Under the order `key`, a script is a job
 //! too until it is known whether it stays in its slot, and is part of a [batch](crate::batch) if it may not.
 //!
 //! On the node, `crates/engine/src/shard/machine/script.rs` runs the script.
 
+pub(crate) mod cross_slot;
 mod job;
 pub(crate) mod publishers;
-pub(crate) mod roaming;
 
 pub(crate) use job::{Job, Request};
 
@@ -139,7 +139,7 @@ fn find_function<'a>(name: &[u8], host: &'a dyn Host) -> Option<(&'a Library, &'
 #[inline]
 fn script_use(spec: &CommandSpec, args: Args<'_>, host: &dyn Host) -> ScriptUse {
     let function = spec.command.is_function_call().then(|| find_function(args.get(1), host)).flatten();
-    roaming::script_use(args, function.map_or(0, |(library, _)| library.version), implied_tags(host))
+    cross_slot::script_use(args, function.map_or(0, |(library, _)| library.version), implied_tags(host))
 }
 
 /// Reads what a command runs. A function counts with its whole library, any part of which it may call.
@@ -174,11 +174,11 @@ impl Session {
             return Some(self.start_job(Box::new(job), spec, start));
         }
         let line = self.connection.monitor_line(spec, args);
-        let args = Args { is_monitored: line.is_some(), ..roaming::mark(spec, args, host) };
-        // In an unsharded database only FLUSHALL and SWAPDB roam, so a script is trusted until it has called one.
+        let args = Args { is_monitored: line.is_some(), ..cross_slot::mark(spec, args, host) };
+        // In an unsharded database only FLUSHALL and SWAPDB cross slots, so a script is trusted until it has called one.
         let is_unsharded = ringfort_ring::UNSHARDED_DATABASES.contains(&args.database);
         let is_observed =
-            (args.may_roam || is_unsharded) && slots != Slots::Many && !self.connection.is_batched();
+            (args.may_cross_slots || is_unsharded) && slots != Slots::Many && !self.connection.is_batched();
         let script = is_observed.then(|| script_use(spec, args, host));
         let rights = self.connection.rights.as_deref();
         let tags = &self.connection.tags;
@@ -202,14 +202,14 @@ impl Session {
                     };
                     self.connection.clients.scripts().pipelining.judge(script, reach)
                 });
-                if record == Some(Record::Roams) {
+                if record == Some(Record::CrossesSlots) {
                     self.batch.require();
                 }
                 // A script without KEYS may still touch a key, and must then be sent again to that key's partition.
                 let is_awaited = line.is_some()
                     || slots == Slots::None && traits.may_call
                     || record == Some(Record::Unknown)
-                    || record == Some(Record::Roams) && self.mode == Mode::Node;
+                    || record == Some(Record::CrossesSlots) && self.mode == Mode::Node;
                 if !is_awaited && slots != Slots::Many && self.names_publish(spec, args, traits, script, host)
                 {
                     let script = script.unwrap_or_else(|| script_use(spec, args, host));
@@ -220,7 +220,7 @@ impl Session {
                     false if is_awaited || rights.is_some() || self.connection.is_tracking() => {
                         Request::copy(spec, slots, args)
                     }
-                    false if args.may_roam => return Some(Next::Script(spec, slots)),
+                    false if args.may_cross_slots => return Some(Next::Script(spec, slots)),
                     false => return Some(Next::Decoded(spec, slots)),
                 };
                 (Job::run(request.restricted(rights).in_protocol(self.protocol())), is_awaited)
@@ -254,8 +254,8 @@ impl Session {
             _ => return None,
         };
         let prepared = self.prepare(spec, slots, args, host);
-        // All later commands wait for a transaction that may roam.
-        let may_publish = !multi.may_roam
+        // All later commands wait for a transaction that may cross slots.
+        let may_publish = !multi.may_cross_slots
             && prepared.as_ref().map_or(true, |traits| self.names_publish(spec, args, *traits, None, host));
         let is_distributed = multi.slots() == Slots::Many;
         self.multi.as_mut()?.may_script_publish |= may_publish;
@@ -386,10 +386,10 @@ impl Session {
                 self.due = Some(Due::Again(ticket));
                 return self.keep_job(ticket, job);
             }
-            Progress::Roams => {
-                self.remember_roaming(&job);
+            Progress::CrossesSlots => {
+                self.remember_cross_slot(&job);
                 self.keep_job(ticket, job);
-                return self.hold_roaming(ticket);
+                return self.hold_cross_slot(ticket);
             }
             Progress::Passes => {
                 return match job.monitor_line {
@@ -410,7 +410,7 @@ impl Session {
         {
             self.answered(&asked, reply.strip_prefix(b"-"), reply.len(), is_next);
         }
-        self.follow_roaming();
+        self.follow_cross_slot();
     }
 
     /// Clears the script caches if a partition's error is NOSCRIPT, which shows that scripts were evicted, or flushed

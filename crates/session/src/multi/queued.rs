@@ -124,7 +124,7 @@ fn marked_args<'a>(body: &CommandBody<'_>, buf: &'a [u8], ranges: &'a [Range<usi
     };
     Args {
         is_monitored: body.is_monitored(),
-        may_roam: body.may_roam() && !body.is_batch(),
+        may_cross_slots: body.may_cross_slots() && !body.is_batch(),
         wants_report: body.wants_report(),
         is_batch: body.is_batch(),
         is_unordered: body.publishes() == Some(Publishes::Unordered),

@@ -9,7 +9,7 @@ use twox_hash::XxHash3_64;
 /// Most scripts that a worker remembers. Forgetting one that stays costs one wait.
 const SCRIPTS_MAX: usize = 1 << 14;
 
-/// A script together with the kind of keys that it is given. One script may stay with tagged keys and roam with others.
+/// A script together with the kind of keys that it is given. One script may stay with tagged keys and cross slots with others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ScriptUse {
     hash: u64,
@@ -35,8 +35,8 @@ pub(crate) enum Record {
     /// The text leaves it open. In the table: a run has stayed in its slot, and the next use decides by the text.
     Unknown,
     Stays,
-    /// The script has roamed, or its text makes that likely.
-    Roams,
+    /// The script has crossed slots, or its text makes that likely.
+    CrossesSlots,
 }
 
 #[derive(Debug, Default)]
@@ -49,15 +49,15 @@ impl Pipelining {
     #[inline]
     pub(crate) fn judge(&mut self, script: ScriptUse, reach: impl FnOnce() -> Reach) -> Record {
         match self.records.get(&script) {
-            Some(known @ (Record::Stays | Record::Roams)) => *known,
+            Some(known @ (Record::Stays | Record::CrossesSlots)) => *known,
             record => self.decide(script, record.is_some(), reach()),
         }
     }
 
     #[cold]
     fn decide(&mut self, script: ScriptUse, has_stayed: bool, reach: Reach) -> Record {
-        let record = if reach.is_likely_to_roam(script.is_tagged) {
-            Record::Roams
+        let record = if reach.is_likely_to_cross_slots(script.is_tagged) {
+            Record::CrossesSlots
         } else if has_stayed || reach.is_likely_to_stay(script.is_tagged) {
             Record::Stays
         } else {
@@ -74,19 +74,19 @@ impl Pipelining {
         }
     }
 
-    /// Records that a run has roamed. Returns whether that is news.
-    pub(crate) fn record_roaming(&mut self, script: ScriptUse) -> bool {
-        let is_news = self.records.get(&script) != Some(&Record::Roams);
+    /// Records that a run has crossed slots. Returns whether that is news.
+    pub(crate) fn record_cross_slot(&mut self, script: ScriptUse) -> bool {
+        let is_news = self.records.get(&script) != Some(&Record::CrossesSlots);
         if is_news {
-            self.insert(script, Record::Roams);
+            self.insert(script, Record::CrossesSlots);
         }
         is_news
     }
 
     fn insert(&mut self, script: ScriptUse, record: Record) {
-        // A client that generates texts must not push out the scripts that roam.
+        // A client that generates texts must not push out the scripts that cross slots.
         if self.records.len() >= SCRIPTS_MAX {
-            self.records.retain(|_, record| *record == Record::Roams);
+            self.records.retain(|_, record| *record == Record::CrossesSlots);
             if self.records.len() >= SCRIPTS_MAX / 2 {
                 self.records.clear();
             }
@@ -100,9 +100,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_scripts_that_stay_do_not_push_out_one_that_has_roamed() {
-        let (mut pipelining, roamer) = (Pipelining::default(), ScriptUse::new(b"roamer", 0, true));
-        assert!(pipelining.record_roaming(roamer) && !pipelining.record_roaming(roamer));
+    fn many_scripts_that_stay_do_not_push_out_one_that_has_crossed_slots() {
+        let (mut pipelining, crossing) = (Pipelining::default(), ScriptUse::new(b"crossing", 0, true));
+        assert!(pipelining.record_cross_slot(crossing) && !pipelining.record_cross_slot(crossing));
         for version in 0..2 * SCRIPTS_MAX as u64 {
             assert_eq!(
                 pipelining.judge(ScriptUse::new(b"other", version, true), || Reach::CALLS),
@@ -110,7 +110,7 @@ mod tests {
             );
         }
         assert!(
-            pipelining.judge(roamer, || Reach::CALLS) == Record::Roams
+            pipelining.judge(crossing, || Reach::CALLS) == Record::CrossesSlots
                 && pipelining.records.len() <= SCRIPTS_MAX
         );
     }

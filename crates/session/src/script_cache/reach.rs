@@ -83,9 +83,9 @@ impl Reach {
         }
     }
 
-    /// Whether some run is likely to roam, even after others have stayed. Keys that are built from a tagged one usually have
+    /// Whether some run is likely to cross slots, even after others have stayed. Keys that are built from a tagged one usually have
     /// its tag, and other built keys are almost never in the script's slot.
-    pub(crate) fn is_likely_to_roam(self, is_tagged: bool) -> bool {
+    pub(crate) fn is_likely_to_cross_slots(self, is_tagged: bool) -> bool {
         self.has(Self::LEAVES_SLOT) || self.has(Self::BUILDS_KEYS) && !is_tagged
     }
 

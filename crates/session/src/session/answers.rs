@@ -44,8 +44,8 @@ impl Session {
                 self.notice_error(ticket, error);
             }
             self.answer_pending(ticket, pending, reply);
-            // A final `+OK` takes the fast path, which does not check whether it ends a script that has roamed.
-            return self.follow_roaming();
+            // A final `+OK` takes the fast path, which does not check whether it ends a script that has crossed slots.
+            return self.follow_cross_slot();
         }
         self.awaited = self.awaited.filter(|awaited| *awaited != ticket);
         let error = match reply {
@@ -76,7 +76,7 @@ impl Session {
         }
         self.answered(&asked, error, reply_bytes, is_next);
         self.count_held();
-        self.follow_roaming();
+        self.follow_cross_slot();
     }
 
     /// Records an answered command in the statistics and the slow log. `is_oldest` is true if all earlier commands were

@@ -34,7 +34,7 @@ impl Session {
     /// Decodes commands until one needs the host, and reserves its ticket.
     #[inline(always)]
     pub(crate) fn next_decoded(&mut self, host: &dyn Host) -> Option<Handed> {
-        let (mut spec, slots, may_roam) = match self.next_for_host(host)? {
+        let (mut spec, slots, may_cross_slots) = match self.next_for_host(host)? {
             Next::Decoded(spec, slots) => (spec, slots, false),
             Next::Script(spec, slots) => (spec, slots, true),
             Next::Exec(ticket) => return Some(Handed::Pending(ticket)),
@@ -68,16 +68,16 @@ impl Session {
             _ => {}
         }
         let is_acceptable = self.connection.marks_acceptable(spec.command);
-        Some(Handed::Input { ticket, spec, slots, may_roam, is_acceptable, wants_version: false })
+        Some(Handed::Input { ticket, spec, slots, may_cross_slots, is_acceptable, wants_version: false })
     }
 
     /// Builds the host's command.
     #[inline(always)]
     pub(crate) fn command_of(&self, handed: Handed) -> Option<ClientCommand<'_>> {
         match handed {
-            Handed::Input { ticket, spec, slots, may_roam, is_acceptable, wants_version } => {
+            Handed::Input { ticket, spec, slots, may_cross_slots, is_acceptable, wants_version } => {
                 let args = Args::new(&self.decoder, &self.input[self.last_start..], self.connection.database);
-                let mut args = Args { may_roam, is_acceptable, wants_version, ..args };
+                let mut args = Args { may_cross_slots, is_acceptable, wants_version, ..args };
                 if spec.command == Command::Keyspace {
                     args.ranges = &args.ranges[..1];
                 } else if spec.scope == Scope::AllPartitions {
@@ -122,7 +122,7 @@ impl Session {
     /// the same ticket. The host may do that only while it has another command of the session that is no part of a batch.
     pub fn put_back(&mut self) {
         debug_assert!(!self.batch.is_closed(), "a step of a batch has nothing to wait for");
-        let ticket = self.roaming.sent().or(self.awaited).unwrap_or_else(|| self.replies.last_ticket());
+        let ticket = self.cross_slot.sent().or(self.awaited).unwrap_or_else(|| self.replies.last_ticket());
         // An EXEC or a script job cannot be decoded again, because its state has moved to `pending`.
         if matches!(self.pending.get(&ticket), Some(Pending::Exec(_) | Pending::Script(_))) {
             self.due = Some(Due::Again(ticket));

@@ -107,7 +107,7 @@ impl Session {
         self.hub_ops.queue.insert(at, (ticket, HubOp::Carried(wrapped.to_vec())));
         self.executing_bytes += wrapped.len();
         self.count_held();
-        self.follow_roaming();
+        self.follow_cross_slot();
     }
 
     /// The hub operation of a ticket, if it has not started.

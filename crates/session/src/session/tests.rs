@@ -4,6 +4,7 @@ mod admissions;
 mod batches;
 mod clients;
 mod commands;
+mod cross_slot;
 mod databases;
 mod distributed;
 mod divided;
@@ -14,7 +15,6 @@ mod memory;
 mod monitoring;
 mod multi;
 mod ordering;
-mod roaming;
 mod scripts;
 mod users;
 

@@ -120,8 +120,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_try_passes_on_the_reply_of_a_script_that_roams() {
-        assert_eq!(StepAnswer::decode(crate::script::ROAMS), Some(Elsewhere));
+    fn a_try_passes_on_the_reply_of_a_script_that_crosses_slots() {
+        assert_eq!(StepAnswer::decode(crate::script::CROSSES_SLOTS), Some(Elsewhere));
     }
 
     #[test]

@@ -301,7 +301,7 @@ fn room_is_announced_in_growing_steps() {
 }
 
 #[test]
-fn a_batch_whose_script_roams_starts_again_command_by_command() {
+fn a_batch_whose_script_crosses_slots_starts_again_command_by_command() {
     let mut bench = Bench::trying("MULTI;INCR @1a;EVAL return(1) 1 @2a;EXEC", &[1, 2]);
     assert_eq!(
         bench.answer(Command::Try, 2, StepAnswer::Elsewhere),

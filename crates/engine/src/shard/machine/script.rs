@@ -9,10 +9,10 @@
 
 mod bodies;
 mod calls;
+mod cross_slot;
 mod effects;
 mod exhausted;
 pub(crate) mod libraries;
-mod roaming;
 mod run;
 
 pub(super) use calls::Keyspace;
@@ -123,8 +123,8 @@ struct ScriptContext {
     first_slot: FirstSlot,
     /// In a dry run, the last answer of TIME to an earlier script of the transaction, or 0. Otherwise `None`.
     dry_time_us: Option<u64>,
-    /// Whether the script [roams](roaming) if it needs more than its slot.
-    may_roam: bool,
+    /// Whether the script [crosses slots](cross_slot) if it needs more than its slot.
+    may_cross_slots: bool,
 }
 
 /// The slots that a script without KEYS may adopt.
@@ -227,7 +227,7 @@ pub(super) struct Invocation<'a> {
     /// Whether the script's commands [follow its reply](ringfort_wire::monitored).
     is_monitored: bool,
     /// Whether the sender can run the script as a distributed transaction.
-    may_roam: bool,
+    may_cross_slots: bool,
     /// Whether the script reports the undeclared keys that it reads.
     wants_report: bool,
     /// The encoded rights of a restricted user. They come with the command, because the replicas' maps differ in age.
@@ -349,7 +349,7 @@ impl PartitionMachine {
             monitored_bytes_max: LIST_BYTES_MAX,
             first_slot: if self.may_delay_commands() { FirstSlot::Named(None) } else { FirstSlot::Any },
             dry_time_us: None,
-            may_roam: false,
+            may_cross_slots: false,
         }
     }
 
@@ -448,13 +448,13 @@ type Words<'a> = &'a [&'a [u8]];
 impl<'a> Invocation<'a> {
     #[inline]
     pub(super) fn new(body: &CommandBody<'a>, command: Command, args: Words<'a>) -> Self {
-        let (is_monitored, may_roam) = (body.is_monitored(), body.may_roam());
+        let (is_monitored, may_cross_slots) = (body.is_monitored(), body.may_cross_slots());
         Self {
             command,
             database: body.database(),
             args,
             is_monitored,
-            may_roam,
+            may_cross_slots,
             wants_report: body.wants_report(),
             rights: body.rights(),
         }
@@ -577,7 +577,7 @@ impl Scripts {
         let (script, keys, arguments) = invocation.split()?;
         script_context.confine(invocation.database, keys, keyspace.store())?;
         // Below this level a run cannot be undone. In an unsharded database only FLUSHALL and SWAPDB need more.
-        script_context.may_roam = invocation.may_roam
+        script_context.may_cross_slots = invocation.may_cross_slots
             && script_context.rules.undoes_runs()
             && unsharded_slot(invocation.database).is_none();
         if let FirstSlot::Named(slot) = &mut script_context.first_slot {

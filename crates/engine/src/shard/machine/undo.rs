@@ -14,7 +14,7 @@ use ringfort_lua::Exceeded;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_session::script_client;
 use ringfort_store::{REPLY_BYTES_MAX, Store, Task};
-use ringfort_wire::script::ROAMS;
+use ringfort_wire::script::CROSSES_SLOTS;
 
 /// Most bytes of an abort's error that precede its explanation. The error can quote a function's name of any length.
 const ERROR_BYTES_MAX: usize = 1024;
@@ -43,7 +43,7 @@ pub(super) enum Limit {
     Draft,
     /// A script needs more than its slot, and its proxy will run it as a distributed transaction.
     Slot,
-    /// A script that cannot roam uses the number of subscribers.
+    /// A script that cannot cross slots uses the number of subscribers.
     Subscribers,
     /// An import stores its place behind a command that has failed.
     FailedImport,
@@ -101,7 +101,7 @@ impl Abort {
     pub(super) fn reply(&self, prefix: &str) -> Vec<u8> {
         let mut reply = Vec::new();
         if self.limit == Limit::Slot {
-            reply.extend_from_slice(ROAMS);
+            reply.extend_from_slice(CROSSES_SLOTS);
         } else if !matches!(self.limit, Limit::Reservation | Limit::ReservedKey) {
             let error = [prefix.as_bytes(), &self.error].concat();
             let text = script_client::nothing_changed(&error, self.limit.name().as_deref());

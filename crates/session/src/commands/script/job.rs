@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  first EVALSHA for a partition: Probe --not loaded there--> Find --body--> Keep (in all) --> Run --Elsewhere--> Run
-//!  script that leaves its slot:   Run --Roams--> Run (as a distributed transaction)
+//!  script that leaves its slot:   Run --CrossesSlots--> Run (as a distributed transaction)
 //!  first EVAL that is a read:     Keep (in its own) --> Run
 //!  SCRIPT LOAD:                   Check --not loaded in all--> Load
 //! ```
@@ -18,10 +18,10 @@ use ringfort_lua::Sha;
 use ringfort_resp::{Command, CommandSpec, ErrorClass, Protocol, ReplyWriter, error_reply, reply};
 use ringfort_wire::acl::Rights;
 use ringfort_wire::request::{CommandBody, put_rights};
-use ringfort_wire::script::{EVALUATED, LOADED, NO_SCRIPT, ROAMS, elsewhere, name_slot, named_slot};
+use ringfort_wire::script::{CROSSES_SLOTS, EVALUATED, LOADED, NO_SCRIPT, elsewhere, name_slot, named_slot};
 
 /// Most redirections of a script without KEYS to its first key. The script starts again each time, and may derive that
-/// key from the clock. After that the script roams, if it may.
+/// key from the clock. After that the script crosses slots, if it may.
 const REDIRECTS_MAX: u8 = 3;
 
 const NOT_BUSY: &str = "NOTBUSY No scripts in execution right now.";
@@ -34,7 +34,7 @@ pub(crate) struct Request {
     pub(super) slots: Slots,
     database: u8,
     is_monitored: bool,
-    may_roam: bool,
+    may_cross_slots: bool,
     /// What ends `bytes`.
     trailer: Trailer,
     /// The protocol of the reply, if that may no longer be the connection's.
@@ -55,7 +55,7 @@ impl Request {
             slots,
             database: 0,
             is_monitored: false,
-            may_roam: false,
+            may_cross_slots: false,
             trailer: Trailer::None,
             protocol: None,
             ranges: ranges.collect(),
@@ -65,19 +65,24 @@ impl Request {
 
     /// Copies the client's command.
     pub(super) fn copy(spec: &'static CommandSpec, slots: Slots, args: Args<'_>) -> Self {
-        let Args { database, is_monitored, may_roam, .. } = args;
-        Self { spec, database, is_monitored, may_roam, ..Self::new(spec.command, slots, args.rest()) }
+        let Args { database, is_monitored, may_cross_slots, .. } = args;
+        Self { spec, database, is_monitored, may_cross_slots, ..Self::new(spec.command, slots, args.rest()) }
     }
 
     /// Copies a script that the host has encoded; `None` if `body` is no such script.
     pub(super) fn decode(spec: &'static CommandSpec, body: &[u8]) -> Option<Self> {
         let body = CommandBody::decode(body).ok().filter(|body| {
-            body.may_roam() || ringfort_ring::UNSHARDED_DATABASES.contains(&body.database())
+            body.may_cross_slots() || ringfort_ring::UNSHARDED_DATABASES.contains(&body.database())
         })?;
         let args = body.args().ok().filter(|args| args.len() >= 2)?;
         let (database, protocol) = (body.database(), Some(body.protocol));
-        let mut script =
-            Self { spec, database, may_roam: true, protocol, ..Self::new(spec.command, Slots::None, args) };
+        let mut script = Self {
+            spec,
+            database,
+            may_cross_slots: true,
+            protocol,
+            ..Self::new(spec.command, Slots::None, args)
+        };
         script.append_rights(body.rights());
         Some(script)
     }
@@ -123,7 +128,7 @@ impl Request {
     pub(crate) fn args(&self) -> Args<'_> {
         Args {
             is_monitored: self.is_monitored,
-            may_roam: self.may_roam,
+            may_cross_slots: self.may_cross_slots,
             trailer: self.trailer,
             ..Args::from_ranges(&self.bytes, &self.ranges, self.database)
         }
@@ -157,7 +162,7 @@ pub(super) enum Progress {
     /// Send the job's next request.
     Asks,
     /// Send the job's request again as a distributed transaction, when the client's order allows that.
-    Roams,
+    CrossesSlots,
     /// Pass the partition's reply to the client.
     Passes,
     /// Send this reply to the client. It is empty for a script that is queued in MULTI.
@@ -339,12 +344,14 @@ impl Job {
             return Progress::Asks;
         }
         let is_in_partition = self.request.slots != Slots::Many;
-        if is_in_partition && (answer == ROAMS || first_slot.is_some() && self.request.may_roam) {
+        if is_in_partition
+            && (answer == CROSSES_SLOTS || first_slot.is_some() && self.request.may_cross_slots)
+        {
             if is_keyless {
                 self.request.replace_arg(2, b"0");
             }
             (self.stage, self.request.slots) = (Stage::Run(REDIRECTS_MAX), Slots::Many);
-            return Progress::Roams;
+            return Progress::CrossesSlots;
         }
         match (answer.starts_with(b"-"), self.doubted, self.script) {
             (true, Some(script_key), _) => clients.scripts().forget(script_key),

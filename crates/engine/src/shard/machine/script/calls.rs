@@ -3,8 +3,8 @@
 use super::super::transaction::is_usage;
 use super::super::undo::{self, Abort, Limit};
 use super::super::{OUT_OF_MEMORY, next_seed};
+use super::cross_slot::{cross_slots, sees_other_slots};
 use super::effects::Effects;
-use super::roaming::{roam, sees_other_slots};
 use super::{FirstSlot, Grant, ScriptContext};
 use crate::shard::machine::legacy;
 use ringfort_lua::{Answered, Exceeded, Host, LogLevel};
@@ -74,7 +74,7 @@ pub(super) enum Wait {
     Turn(Vec<u8>),
     /// The script's first key is in this slot, which belongs to another partition or may be held. The run ends, even inside `pcall`.
     Elsewhere(u16),
-    /// The script has published a message. It [cannot go on](super::roaming::for_count) if it uses the count, which only the engine knows.
+    /// The script has published a message. It [cannot go on](super::cross_slot::for_count) if it uses the count, which only the engine knows.
     Count,
     /// The command has met a limit. The run ends, even inside `pcall`.
     Abort(Box<Abort>),
@@ -231,7 +231,7 @@ impl Calls {
                 // A `Try` can flush or swap only if the proxy sends that command by itself.
                 Command::FlushDb => self.effects.is_none(),
                 // Without the mark, the script is in database 16 or above, or comes from a cluster port.
-                Command::SwapDb => self.effects.is_none() && self.script_context.may_roam,
+                Command::SwapDb => self.effects.is_none() && self.script_context.may_cross_slots,
                 _ => matches!(command, Command::Keys | Command::Scan | Command::DbSize | Command::RandomKey),
             }
     }
@@ -244,11 +244,13 @@ impl Calls {
         args: &[&[u8]],
         reply: &mut ReplyWriter<'_>,
     ) -> CallStart {
-        let (ScriptContext { rules, may_roam, .. }, start) = (self.script_context, reply.len());
+        let (ScriptContext { rules, may_cross_slots, .. }, start) = (self.script_context, reply.len());
         match (command, self.client.execute(tags, command, args, reply)) {
-            (Command::Info | Command::PubSub, _) if may_roam => Ok(Some(roam())),
+            (Command::Info | Command::PubSub, _) if may_cross_slots => Ok(Some(cross_slots())),
             // No replica knows the subscribers, so the count is true only if the script discards it.
-            (Command::Publish | Command::SPublish, Ok(())) if may_roam || rules.checks_publish_counts() => {
+            (Command::Publish | Command::SPublish, Ok(()))
+                if may_cross_slots || rules.checks_publish_counts() =>
+            {
                 reply.truncate(start);
                 Ok(Some(Wait::Count))
             }
@@ -336,22 +338,22 @@ impl Slice<'_, '_> {
                 return Err(NO_USAGE);
             }
             (_, Command::Sort | Command::SortRo)
-                if calls.script_context.may_roam
+                if calls.script_context.may_cross_slots
                     && calls.script_context.rules.sorts_across_slots()
                     && store.implied_tags().is_sharded()
                     && sort_leaves_slot(command, args.iter().copied(), |key| {
                         store.implied_tags().slot_in(calls.client.database, key)
                     }) =>
             {
-                return Ok(Some(roam()));
+                return Ok(Some(cross_slots()));
             }
             (Scope::Slot | Scope::Split, _) => {}
             _ if calls.has_all_keys_for(command, store.implied_tags()) => {}
             (_, Command::Keys | Command::Scan | Command::DbSize | Command::RandomKey)
-                if calls.script_context.may_roam
+                if calls.script_context.may_cross_slots
                     && sees_other_slots(command, args, calls.script_context.slot) =>
             {
-                return Ok(Some(roam()));
+                return Ok(Some(cross_slots()));
             }
             (_, Command::Keys | Command::Scan | Command::DbSize) => {
                 calls.script_context.slot.filter(|slot| *slot < SLOTS).ok_or(NO_PARTITION)?;
@@ -365,10 +367,10 @@ impl Slice<'_, '_> {
             (_, Command::RandomKey | Command::FlushDb) if calls.is_unsharded() => {}
             // A script of an unsharded database is not marked, but always comes from a proxy.
             (_, Command::FlushDb | Command::FlushAll | Command::SwapDb)
-                if (calls.script_context.may_roam || calls.is_unsharded())
+                if (calls.script_context.may_cross_slots || calls.is_unsharded())
                     && calls.script_context.rules.flushes_in_transactions() =>
             {
-                return Ok(Some(roam()));
+                return Ok(Some(cross_slots()));
             }
             (_, Command::FlushAll) if calls.is_unsharded() => return Err(NO_FLUSHALL),
             _ => return Err(NOT_ALLOWED),
@@ -379,7 +381,7 @@ impl Slice<'_, '_> {
             calls.work += words[key].len() / KEY_BYTES_PER_STEP;
             match calls.script_context.slot {
                 Some(own) if own == slot => {}
-                Some(_) if calls.script_context.may_roam => return Ok(Some(roam())),
+                Some(_) if calls.script_context.may_cross_slots => return Ok(Some(cross_slots())),
                 Some(_) => return Err(OTHER_SLOT),
                 None if calls.may_adopt(slot, store) => calls.script_context.slot = Some(slot),
                 None => return Ok(Some(Wait::Elsewhere(slot))),
@@ -387,7 +389,7 @@ impl Slice<'_, '_> {
         }
         // A `Try` removes due keys before its first command. The proxy names this one in a `Try` of its own.
         if calls.effects.is_some() && Moment::finds_due(store, calls.client.database, command, args) {
-            return Ok(Some(roam()));
+            return Ok(Some(cross_slots()));
         }
         // Charge the previous command's growth now, since a long command is unfinished when it returns.
         let grown =

@@ -3,7 +3,7 @@
 use super::super::undo::{Abort, Limit};
 use super::bodies::Body;
 use super::calls::{Calls, Keyspace, Wait};
-use super::roaming::{self, UNUSED_COUNT};
+use super::cross_slot::{self, UNUSED_COUNT};
 use super::{Ended, GrantKind, Invocation, Scripts, hiding_expired, next_seed};
 use ringfort_lua::{Engine, Pool, Step};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
@@ -99,7 +99,8 @@ impl Run {
                     // Each step gets a fresh slice, so a loop of PUBLISH must be paused here.
                     let spent = slice.spent + self.engine.units_used().saturating_sub(units_before) as usize;
                     if self.engine.is_reply_used() {
-                        slice.calls.wait = Some(roaming::for_count(slice.calls.script_context().may_roam));
+                        slice.calls.wait =
+                            Some(cross_slot::for_count(slice.calls.script_context().may_cross_slots));
                     } else if spent > steps || self.engine.bytes_used() > BYTES_AT_ONCE && spent > slice_steps
                     {
                         slice.calls.wait = Some(Wait::Turn(UNUSED_COUNT.to_vec()));

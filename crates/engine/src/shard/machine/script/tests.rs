@@ -1,8 +1,8 @@
 mod budget;
+mod cross_slot;
 mod eviction;
 mod monitored;
 mod replicas;
-mod roaming;
 mod undo;
 mod unsharded;
 

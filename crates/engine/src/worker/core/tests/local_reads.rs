@@ -303,7 +303,7 @@ fn an_open_write_without_a_single_slot_moves_all_reads_of_its_partitions_into_th
 }
 
 #[test]
-fn no_read_is_local_behind_a_script_that_may_roam() {
+fn no_read_is_local_behind_a_script_that_may_cross_slots() {
     let mut hosted = Hosted::with_key_order();
     let (own, other) = (hosted.key_led_by(0), hosted.key_led_by(1));
     let script = "if(ARGV[1]~='none')then\tredis.call('set',ARGV[1],'new')end";

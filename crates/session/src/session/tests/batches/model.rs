@@ -6,7 +6,7 @@
 use super::*;
 use ringfort_resp::reply::{array_elements, frame_len, integer};
 use ringfort_testing::Rng;
-use ringfort_wire::script::ROAMS;
+use ringfort_wire::script::CROSSES_SLOTS;
 
 const KEYS: [&str; 5] = ["{t}a", "{t}b", "x", "y", "z"];
 
@@ -36,7 +36,7 @@ struct Request {
     accesses: Vec<Access>,
     is_exec: bool,
     is_batch: bool,
-    may_roam: bool,
+    may_cross_slots: bool,
     wants_version: bool,
     body: Vec<u8>,
     sent_at: usize,
@@ -163,7 +163,7 @@ impl World {
                 accesses: accesses_of(&command),
                 is_exec: command.spec.command == Command::Exec,
                 is_batch: command.is_batch(),
-                may_roam: command.slots != Slots::Many && show(&command).contains("eval"),
+                may_cross_slots: command.slots != Slots::Many && show(&command).contains("eval"),
                 wants_version: command.wants_version(),
                 body,
                 sent_at: self.writes.len(),
@@ -190,8 +190,8 @@ impl World {
             request.reply = Some(self.execute(&request));
             return self.requests.insert(i, request);
         };
-        if reply == ROAMS {
-            return self.client.session.answer_roaming(request.ticket, &request.body);
+        if reply == CROSSES_SLOTS {
+            return self.client.session.answer_cross_slot(request.ticket, &request.body);
         }
         let is_failure = reply.starts_with(b"-CLUSTERDOWN") || reply.starts_with(b"-ERR outcome unknown");
         let writes = request.accesses.iter().filter_map(|access| match access {
@@ -215,7 +215,7 @@ impl World {
                 failed(Failure::Unknown).into_bytes()
             }
             2..12 if request.is_batch => b"-EXECABORT Transaction discarded because of: OOM\r\n".to_vec(),
-            12..22 if request.may_roam => ROAMS.to_vec(),
+            12..22 if request.may_cross_slots => CROSSES_SLOTS.to_vec(),
             _ if request.wants_version => return self.read_with_version(request),
             _ => self.apply(request),
         };

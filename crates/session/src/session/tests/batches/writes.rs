@@ -1,7 +1,7 @@
 //! Writes that travel as one EXEC.
 
 use super::*;
-use ringfort_wire::script::ROAMS;
+use ringfort_wire::script::CROSSES_SLOTS;
 
 const TOO_LARGE: &str =
     "-EXECABORT Transaction discarded because of: ERR too large. Nothing was changed.\r\n";
@@ -74,10 +74,10 @@ fn a_refusal_that_took_long_is_not_risked_again() {
 }
 
 #[test]
-fn a_script_that_roams_takes_its_exec_to_the_coordinator() {
+fn a_script_that_crosses_slots_takes_its_exec_to_the_coordinator() {
     let client = &mut Client::new();
     assert_eq!(client.send("SET a 1;EVAL script 1 a;GET b"), "[set a, eval a]");
-    assert_eq!(client.answer_last(str::from_utf8(ROAMS).unwrap()), "[set a, eval a]+");
+    assert_eq!(client.answer_last(str::from_utf8(CROSSES_SLOTS).unwrap()), "[set a, eval a]+");
     assert_eq!([client.answer_last(&ones(2)), client.output()], ["get b", ":1 :1"]);
 }
 

@@ -118,7 +118,7 @@ fn the_target_in_another_database_is_judged() {
 }
 
 #[test]
-fn a_script_roams_only_for_a_due_key_that_it_has_not_declared() {
+fn a_script_crosses_slots_only_for_a_due_key_that_it_has_not_declared() {
     for (keys, replies) in [("1 f f", "*1|:0"), ("1 f {f}late", "*1|:1"), ("1 {f}late f", "Elsewhere")] {
         let mut p = Partition::held_after(&["SET f v PX 50", "SET {f}late v PX 150"]);
         assert_eq!(

@@ -54,7 +54,7 @@ fn a_script_without_keys_sees_the_whole_database() {
         }
     }
     let flush_all = partition.write(&script(16, "redis.call('FLUSHALL')"));
-    assert_eq!(flush_all.as_bytes(), ringfort_wire::script::ROAMS.trim_ascii_end());
+    assert_eq!(flush_all.as_bytes(), ringfort_wire::script::CROSSES_SLOTS.trim_ascii_end());
     let with_report = partition.write(&script(16, "redis.call('FLUSHDB') return redis.call('DBSIZE')"));
     assert_eq!(carried::split(with_report.as_bytes()).unwrap().1, b":0");
     assert!(partition.write(&script(0, "redis.call('FLUSHDB')")).contains("not allowed"));
@@ -119,20 +119,20 @@ fn earlier_levels_know_no_unsharded_database() {
 }
 
 #[test]
-fn in_an_unsharded_cluster_only_server_commands_and_the_count_of_publish_roam() {
+fn in_an_unsharded_cluster_only_server_commands_and_the_count_of_publish_cross_slots() {
     let marked = |text: &str| {
         let mut body = script(1, text);
-        CommandBody::mark_roaming(&mut body);
+        CommandBody::mark_cross_slot(&mut body);
         body
     };
     let mut partition = first_partition(64);
     partition.machine = partition.machine.with_implied_tags(&ImpliedTags::unsharded());
-    let roams = &shown(ringfort_wire::script::ROAMS)[..];
+    let crosses_slots = &shown(ringfort_wire::script::CROSSES_SLOTS)[..];
     for (text, reply) in [
         (FILL, ":300"),
-        ("redis.call('SWAPDB', 1, 2) redis.call('SET', 'a', 1) redis.call('INFO')", roams),
-        ("redis.call('FLUSHDB') return redis.call('PUBLISH', 'c', 'm')", roams),
-        ("redis.call('FLUSHALL')", roams),
+        ("redis.call('SWAPDB', 1, 2) redis.call('SET', 'a', 1) redis.call('INFO')", crosses_slots),
+        ("redis.call('FLUSHDB') return redis.call('PUBLISH', 'c', 'm')", crosses_slots),
+        ("redis.call('FLUSHALL')", crosses_slots),
         (SCAN, ":300"),
         ("return redis.call('EXISTS', redis.call('RANDOMKEY'))", ":1"),
         ("redis.call('RPUSH', '{a}', 7) return redis.call('SORT', '{a}', 'GET', 'k*')", "*1|$1|7"),
@@ -149,7 +149,7 @@ fn in_an_unsharded_cluster_only_server_commands_and_the_count_of_publish_roam() 
 }
 
 #[test]
-fn a_script_that_cannot_roam_gets_no_false_count_of_subscribers() {
+fn a_script_that_cannot_cross_slots_gets_no_false_count_of_subscribers() {
     let mut partition = first_partition(usize::MAX);
     for call in ["return redis.call('PUBLISH', 'c', 1)", "local _, n = pcall(redis.call, 'SPUBLISH', 'c', 1)"]
     {

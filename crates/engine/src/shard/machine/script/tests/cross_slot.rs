@@ -1,13 +1,13 @@
 //! Scripts that need more than their slot.
 
 use super::*;
-use ringfort_wire::script::ROAMS;
+use ringfort_wire::script::CROSSES_SLOTS;
 
 /// Slice sizes at which a script ends at once, and at which it becomes a task.
 const SLICES: [usize; 2] = [2048, 1];
 
 /// Calls that a script in the slot of `k` cannot answer from its partition. `c` is another slot of that partition.
-const ROAMING_CALLS: [&str; 15] = [
+const CROSS_SLOT_CALLS: [&str; 15] = [
     "'GET', 'a'",
     "'GET', 'c'",
     "'MGET', 'k', 'c'",
@@ -26,12 +26,12 @@ const ROAMING_CALLS: [&str; 15] = [
 ];
 
 fn marked(mut body: Vec<u8>) -> Vec<u8> {
-    CommandBody::mark_roaming(&mut body);
+    CommandBody::mark_cross_slot(&mut body);
     body
 }
 
-fn roams() -> String {
-    shown(ROAMS)
+fn crosses_slots() -> String {
+    shown(CROSSES_SLOTS)
 }
 
 #[test]
@@ -41,14 +41,18 @@ fn a_script_that_leaves_its_slot_ends_inside_pcall_and_changes_nothing() {
         let mut partition = Partition::new(steps);
         partition.write(&command(Command::Set, &["k", "old"]));
         let digest = partition.machine.store().digest();
-        for call in ROAMING_CALLS.iter().chain(&counted) {
+        for call in CROSS_SLOT_CALLS.iter().chain(&counted) {
             let script = format!(
                 "redis.call('SET', 'k', 'new') redis.call('PUBLISH', 'news', 0) for i = 1, 50 do \
                  redis.call('RPUSH', '{{k}}list', i) end local ok, reply = pcall(redis.call, {call}) return 1"
             );
             let script = marked(eval(&script));
-            assert_eq!(partition.write(&script), roams(), "{call}");
-            assert_eq!(partition.write(&exec(&[command(Command::Del, &["k"]), script])), roams(), "{call}");
+            assert_eq!(partition.write(&script), crosses_slots(), "{call}");
+            assert_eq!(
+                partition.write(&exec(&[command(Command::Del, &["k"]), script])),
+                crosses_slots(),
+                "{call}"
+            );
             assert_eq!(partition.machine.store().digest(), digest, "{call}");
         }
         assert_eq!(partition.turns != 0, steps == 1);
@@ -56,14 +60,14 @@ fn a_script_that_leaves_its_slot_ends_inside_pcall_and_changes_nothing() {
 }
 
 #[test]
-fn a_read_only_script_roams_too() {
-    for (steps, call) in SLICES.into_iter().flat_map(|steps| ROAMING_CALLS.map(|call| (steps, call))) {
+fn a_read_only_script_crosses_slots_too() {
+    for (steps, call) in SLICES.into_iter().flat_map(|steps| CROSS_SLOT_CALLS.map(|call| (steps, call))) {
         let mut partition = Partition::new(steps);
         partition.write(&command(Command::Set, &["k", "old"]));
         let script = format!("for i = 1, 50 do redis.call('GET', 'k') end redis.pcall({call})");
         let script = marked(command(Command::EvalRo, &[&script[..], "1", "k"]));
-        assert_eq!(partition.read(&script), roams(), "{call}");
-        assert_eq!(partition.read(&exec(&[script])), roams(), "{call}");
+        assert_eq!(partition.read(&script), crosses_slots(), "{call}");
+        assert_eq!(partition.read(&exec(&[script])), crosses_slots(), "{call}");
     }
 }
 
@@ -99,12 +103,12 @@ fn a_script_that_discards_the_count_stays_wherever_it_pauses() {
 }
 
 #[test]
-fn a_script_without_keys_adopts_its_first_slot_and_roams_at_the_second() {
+fn a_script_without_keys_adopts_its_first_slot_and_crosses_slots_at_the_second() {
     let mut partition = Partition::new(2048);
     let mut run = |script: &str| partition.write(&marked(command(Command::Eval, &[script, "0"])));
     assert_eq!(run("return redis.call('INCR', 'c')"), ":1");
-    assert_eq!(run("redis.call('INCR', 'c') redis.call('INCR', 'k')"), roams());
-    assert_eq!(run("return redis.call('KEYS', '*')"), roams());
+    assert_eq!(run("redis.call('INCR', 'c') redis.call('INCR', 'k')"), crosses_slots());
+    assert_eq!(run("return redis.call('KEYS', '*')"), crosses_slots());
     assert_eq!(
         elsewhere(format!("{}\r\n", run("redis.call('INCR', 'a')")).as_bytes()),
         Some(ringfort_testing::slot_of(b"a"))
@@ -113,10 +117,10 @@ fn a_script_without_keys_adopts_its_first_slot_and_roams_at_the_second() {
 }
 
 #[test]
-fn no_reply_of_a_script_looks_like_roaming() {
+fn no_reply_of_a_script_looks_like_cross_slot() {
     let mut partition = Partition::new(2048);
     for script in ["return ARGV[1]", "return {ok = ARGV[1]}", "return {err = ARGV[1]}", "error(ARGV[1], 0)"] {
-        let body = marked(command(Command::Eval, &[script.as_bytes(), b"0", ROAMS]));
-        assert_ne!(partition.write(&body), roams(), "{script}");
+        let body = marked(command(Command::Eval, &[script.as_bytes(), b"0", CROSSES_SLOTS]));
+        assert_ne!(partition.write(&body), crosses_slots(), "{script}");
     }
 }

@@ -18,7 +18,7 @@ fn a_script_over_any_keys_behaves_as_in_one_redis() {
     cluster.wait_for_preferred_leaders();
     let client = &mut cluster.client();
     any_keys_can_be_used(client);
-    functions_roam(client);
+    functions_cross_slots(client);
     an_error_keeps_earlier_writes(client);
     a_pipeline_keeps_its_order(client);
     transactions_may_contain_scripts(client);
@@ -105,7 +105,7 @@ fn any_keys_can_be_used(client: &mut Client) {
     assert!(client.exec(&format!("EVALSHA {sha} 2 a b a b")).starts_with("*1\r\n-NOSCRIPT "));
 }
 
-fn functions_roam(client: &mut Client) {
+fn functions_cross_slots(client: &mut Client) {
     let library = |step: u32| {
         format!(
             "#!lua name=moves
@@ -145,7 +145,7 @@ fn a_pipeline_keeps_its_order(client: &mut Client) {
     );
     let expected = "+OK :1 $1 x :0 +OK $-1 :12 $1 1 +OK :33 :2";
     assert_eq!(pipeline(client, &[round.as_str(); 3].join(";")), [expected; 3].join(" "));
-    // Nothing but a run shows that this script roams.
+    // Nothing but a run shows that this script crosses slots.
     let opaque = load(client, "return redis.call(unpack(ARGV))");
     let call = |key: &str| format!("EVALSHA {opaque} 1 own INCR {key}");
     assert_eq!(pipeline(client, &format!("{0}; {0}", call("own"))), ":1 :2");

@@ -1,10 +1,10 @@
 //! Decides when a script needs more than its slot, so that its proxy must run it as a distributed transaction.
 //!
-//! Such a script *roams*. The partition undoes it, or the EXEC that contains it, and answers [`ROAMS`]. Only a script that
-//! its proxy has [marked](ringfort_wire::request::CommandBody::mark_roaming) can roam. Any other gets an error from the
+//! Such a script *crosses slots*. The partition undoes it, or the EXEC that contains it, and answers [`CROSSES_SLOTS`]. Only a script that
+//! its proxy has [marked](ringfort_wire::request::CommandBody::mark_cross_slot) can cross slots. Any other gets an error from the
 //! command. The exception is FLUSHALL or SWAPDB in an unsharded database.
 //!
-//! [`ROAMS`]: ringfort_wire::script::ROAMS
+//! [`CROSSES_SLOTS`]: ringfort_wire::script::CROSSES_SLOTS
 
 use super::super::undo::{Abort, Limit};
 use super::calls::Wait;
@@ -19,13 +19,17 @@ const NO_COUNT: &str = "ERR In databases 16 to 31 and on a cluster port, a scrip
 
 /// Ends the run of a script that uses the count of a PUBLISH, which no replica knows.
 #[cold]
-pub(super) fn for_count(may_roam: bool) -> Wait {
-    if may_roam { roam() } else { Wait::Abort(Abort::new(Limit::Subscribers, NO_COUNT.as_bytes())) }
+pub(super) fn for_count(may_cross_slots: bool) -> Wait {
+    if may_cross_slots {
+        cross_slots()
+    } else {
+        Wait::Abort(Abort::new(Limit::Subscribers, NO_COUNT.as_bytes()))
+    }
 }
 
-/// Ends the run of a script that roams, even inside `pcall`.
+/// Ends the run of a script that crosses slots, even inside `pcall`.
 #[cold]
-pub(super) fn roam() -> Wait {
+pub(super) fn cross_slots() -> Wait {
     Wait::Abort(Abort::new(Limit::Slot, b""))
 }
 

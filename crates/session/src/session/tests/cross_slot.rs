@@ -2,7 +2,7 @@
 
 use super::*;
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::script::{ELSEWHERE, ROAMS};
+use ringfort_wire::script::{CROSSES_SLOTS, ELSEWHERE};
 
 /// A script whose text does not show whether it stays in its slot.
 const OPAQUE: &str = "redis.call(unpack(ARGV))";
@@ -64,7 +64,7 @@ impl Client {
     fn answer(&mut self, i: usize, reply: &[u8]) -> String {
         let (ticket, body) = &self.taken[i];
         match reply {
-            ROAMS => self.session.answer_roaming(*ticket, body),
+            CROSSES_SLOTS => self.session.answer_cross_slot(*ticket, body),
             _ => self.session.answer(*ticket, reply),
         }
         self.take()
@@ -84,10 +84,10 @@ impl Client {
 }
 
 #[test]
-fn only_a_proxy_marks_scripts_and_only_where_they_can_roam() {
+fn only_a_proxy_marks_scripts_and_only_where_they_can_cross_slots() {
     let is_marked = |mut client: Client, commands| {
         client.send(commands);
-        CommandBody::decode(&client.taken[0].1).unwrap().may_roam()
+        CommandBody::decode(&client.taken[0].1).unwrap().may_cross_slots()
     };
     assert!(is_marked(Client::new(), "EVAL $ 1 k") && is_marked(Client::new(), "EVAL $ 1 {t}k"));
     assert!(!is_marked(Client::new(), "SELECT 16;EVAL $ 1 k"));
@@ -115,19 +115,19 @@ fn a_script_with_keys_in_several_slots_is_probed_in_one_and_runs_alone() {
 }
 
 #[test]
-fn decoding_resumes_after_a_pipelined_script_has_roamed_and_answered_ok() {
+fn decoding_resumes_after_a_pipelined_script_has_crossed_slots_and_answered_ok() {
     let client = &mut Client::trusting();
     assert_eq!(client.send("EVAL $ 1 k"), "Eval");
-    assert_eq!(client.answer_last(ROAMS), "Eval+");
+    assert_eq!(client.answer_last(CROSSES_SLOTS), "Eval+");
     client.answer_last(b"+OK\r\n");
     assert_eq!(client.send("GET a"), "Get");
 }
 
 #[test]
-fn a_script_that_roams_is_sent_again_between_the_earlier_and_the_later_commands() {
+fn a_script_that_crosses_slots_is_sent_again_between_the_earlier_and_the_later_commands() {
     let client = &mut Client::new();
     assert_eq!(client.send("SET a 1;GET b;EVAL $ 1 k;GET c"), "Set Get Eval");
-    assert_eq!([client.answer(2, ROAMS), client.answer(1, ONE)], ["", ""]);
+    assert_eq!([client.answer(2, CROSSES_SLOTS), client.answer(1, ONE)], ["", ""]);
     assert_eq!(client.answer(0, b"+OK\r\n"), "Eval+");
     assert_eq!(client.taken[3], client.taken[2]);
     assert_eq!(client.answer(3, b":2\r\n"), "Get");
@@ -135,19 +135,19 @@ fn a_script_that_roams_is_sent_again_between_the_earlier_and_the_later_commands(
 }
 
 #[test]
-fn a_transaction_whose_script_roams_is_sent_again_as_a_whole() {
+fn a_transaction_whose_script_crosses_slots_is_sent_again_as_a_whole() {
     let client = &mut Client::trusting();
     assert_eq!(client.send("GET a;MULTI;INCR k;EVAL $ 1 k;EXEC;GET c"), "Get");
-    assert_eq!([client.answer(0, ONE), client.answer(1, ROAMS)], ["Exec", "Exec+"]);
+    assert_eq!([client.answer(0, ONE), client.answer(1, CROSSES_SLOTS)], ["Exec", "Exec+"]);
     assert_eq!(client.taken[2], client.taken[1]);
     assert_eq!(client.answer(2, b"*2\r\n:2\r\n:3\r\n"), "Get");
     assert_eq!(client.output(), ":1 +OK +QUEUED +QUEUED *2 :2 :3");
 }
 
 #[test]
-fn a_script_without_keys_roams_as_the_client_sent_it() {
+fn a_script_without_keys_crosses_slots_as_the_client_sent_it() {
     let elsewhere = format!("-{ELSEWHERE}7\r\n");
-    for last in [ROAMS, elsewhere.as_bytes()] {
+    for last in [CROSSES_SLOTS, elsewhere.as_bytes()] {
         let client = &mut Client::new();
         client.send("EVAL $ 0 x;GET k");
         (0..3).for_each(|_| assert_eq!(client.answer_last(elsewhere.as_bytes()), "Eval"));
@@ -194,7 +194,7 @@ fn the_probe_tells_what_the_text_of_a_sha1_calls() {
 fn a_script_that_was_overtaken_must_be_tried_again_and_is_then_awaited() {
     let client = &mut Client::trusting();
     assert_eq!(client.send("EVAL $ 1 k;GET a"), "Eval Get");
-    assert_eq!([client.answer(0, ROAMS), client.answer(1, ONE)], ["", ""]);
+    assert_eq!([client.answer(0, CROSSES_SLOTS), client.answer(1, ONE)], ["", ""]);
     assert_eq!(client.output(), "-TRYAGAIN :1");
     client.send("SCRIPT FLUSH");
     client.answer_last(b"+OK\r\n");
@@ -212,12 +212,15 @@ fn a_script_that_was_overtaken_must_be_tried_again_and_is_then_awaited() {
 }
 
 #[test]
-fn pipelined_scripts_that_roam_together_keep_their_order() {
+fn pipelined_scripts_that_cross_slots_together_keep_their_order() {
     let client = &mut Client::trusting();
     assert_eq!(client.send("EVAL $ 1 a;EVAL $ 1 b;EVAL $ 1 c;PING;EVAL $ 1 d"), "Eval Eval Eval Eval");
-    assert_eq!([client.answer(2, ROAMS), client.answer(0, ROAMS), client.send("GET a")], ["", "", ""]);
+    assert_eq!(
+        [client.answer(2, CROSSES_SLOTS), client.answer(0, CROSSES_SLOTS), client.send("GET a")],
+        ["", "", ""]
+    );
     // The second script has stayed, and so has overtaken the first.
-    assert_eq!([client.answer(1, ONE), client.answer(3, ROAMS)], ["", "Eval+"]);
+    assert_eq!([client.answer(1, ONE), client.answer(3, CROSSES_SLOTS)], ["", "Eval+"]);
     assert_eq!([client.answer(4, b":3\r\n"), client.answer(5, b":4\r\n")], ["Eval+", "Get"]);
     assert_eq!(client.taken[4..6], client.taken[2..4]);
     assert_eq!(client.output(), "-TRYAGAIN :1 :3 +PONG :4");
@@ -227,7 +230,7 @@ fn pipelined_scripts_that_roam_together_keep_their_order() {
 fn commands_that_reach_no_partition_do_not_overtake() {
     let client = &mut Client::trusting();
     assert_eq!(client.send("SELECT 1;EVAL $ 1 k;SELECT 2;HELLO 3;PUBLISH news 1;BLPOP list 0"), "Eval");
-    assert_eq!(client.answer(0, ROAMS), "Eval+");
+    assert_eq!(client.answer(0, CROSSES_SLOTS), "Eval+");
     assert_eq!(client.taken[1], client.taken[0], "the database and the protocol are the script's own");
     assert!(client.session.take_hub_op().is_none());
 }
@@ -236,17 +239,17 @@ fn commands_that_reach_no_partition_do_not_overtake() {
 fn a_later_script_that_has_published_has_overtaken() {
     let client = &mut Client::trusting();
     client.send("EVAL $ 1 a;EVAL $ 1 b");
-    client.answer(0, ROAMS);
+    client.answer(0, CROSSES_SLOTS);
     client.session.add_carried(client.taken[1].0, b"P");
     assert_eq!([client.take(), client.output()], ["", "-TRYAGAIN"]);
 }
 
 #[test]
-fn the_script_of_a_client_that_has_gone_still_roams() {
+fn the_script_of_a_client_that_has_gone_still_crosses_slots() {
     let client = &mut Client::trusting();
     client.send("EVAL $ 1 k");
     assert!(client.session.outlives_connection());
-    assert_eq!(client.answer(0, ROAMS), "Eval+");
+    assert_eq!(client.answer(0, CROSSES_SLOTS), "Eval+");
     client.answer(1, ONE);
     assert!(!client.session.outlives_connection());
 }
