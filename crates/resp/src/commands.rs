@@ -263,9 +263,9 @@ pub enum Command {
     KeepAlive = 257,
     Renew = 286,
     Announce = 287,
-    // Internal: move keys between the partitions of a transaction; see `ringfort_wire::distributed::guests`.
+    // Internal: move keys between the partitions of a transaction; see `ringfort_wire::distributed::copied_keys`.
     Export = 258,
-    WithGuests = 259,
+    WithCopiedKeys = 259,
     Put = 260,
     // Internal: removes what a transaction has found expired at its moment.
     ExpireDue = 283,

@@ -338,7 +338,7 @@ pub(crate) enum CommandError {
     /// An import writes to a database that is not following.
     #[error("ERR the database is not following an import")]
     NotFollowing,
-    /// A record or a change of a [guest](crate::guests) is malformed. This is never the client's mistake.
+    /// A record or a change of a [copied key](crate::copied_keys) is malformed. This is never the client's mistake.
     #[error("ERR malformed record of a key from another slot")]
     MalformedRecord,
     /// The key's slot belongs to another partition. This is a routing mistake, never the client's.

@@ -28,18 +28,18 @@
 //! | `snapshot` | writing and restoring snapshots |
 //! | `export` | all keys as the records of an RDB file |
 //! | `effects` | the commands that repeat each change on a replica, for a feed |
-//! | `guests` | commands whose keys lie in several stores |
+//! | `copied_keys` | commands whose keys lie in several stores |
 //! | `task` | commands that run over several turns, and the counting of work |
 //! | `number` | parsing and formatting of numbers exactly as in Redis |
 //! | `legacy` | what only the entries and snapshots of old feature levels need |
 
 mod apply;
 mod commands;
+mod copied_keys;
 mod effects;
 mod error;
 mod eviction;
 mod export;
-mod guests;
 mod keyspace;
 mod legacy;
 mod number;

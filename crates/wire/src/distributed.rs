@@ -19,7 +19,7 @@
 //! | `Announce` | a read | see `long_holds.rs` |
 
 mod answer;
-pub mod guests;
+pub mod copied_keys;
 mod long_holds;
 mod moment;
 mod names;

@@ -99,7 +99,7 @@ fn a_fence_guards_a_script(cluster: &Cluster) {
 fn no_command_carries_a_lock_to_another_slot(cluster: &Cluster) {
     let ([lock, other], mut client) = ([3, 8].map(|p| cluster.key_in(p, "carry")), cluster.client());
     let fence = format!("LOCK.FENCE {lock} {}", acquire(&mut client, &lock, "ann"));
-    // The command runs where the larger key is, so the lock is first the host's own key and then a guest.
+    // The command runs where the larger key is, so the lock is first the host's own key and then a copied key.
     for value in ["v".to_owned(), "v".repeat(1000)] {
         assert_eq!(client.call(&format!("SET {other} {value}")), OK);
         for line in [format!("RENAME {lock} {other}"), format!("COPY {lock} {other} REPLACE")] {

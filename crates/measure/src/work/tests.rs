@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 /// Whether a command needs a case. A container command is covered by its subcommands. Commands that run other commands
 /// or manage scripts, and the steps of distributed transactions, are executed by the partition, not by the store.
-/// `ExpireDue` and the commands of guests are charged only in a leader's `Try`, so no replicated result depends on their charge.
+/// `ExpireDue` and the commands of copied keys are charged only in a leader's `Try`, so no replicated result depends on their charge.
 fn reaches_store(spec: &CommandSpec) -> bool {
     let command = spec.command;
     spec.scope != Scope::Connection

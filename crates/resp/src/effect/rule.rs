@@ -90,7 +90,7 @@ impl EffectRule {
             | BitFieldRo | BitPos | GetBit | PfCount | GeoDist | GeoHash | GeoPos | GeoRadiusRo
             | GeoRadiusByMemberRo | GeoSearch | XInfo | XLen | XPending | XRange | XRead | XRevRange | EvalRo
             | EvalShaRo | FCallRo | HExpireTime | HPExpireTime | HPTtl | HTtl | Digest | ScriptCount
-            | ScriptBody | NextStamps | Unchanged | ScriptKill | FunctionStats | Try | KeepAlive | Announce | Export | WithGuests
+            | ScriptBody | NextStamps | Unchanged | ScriptKill | FunctionStats | Try | KeepAlive | Announce | Export | WithCopiedKeys
             | LockInfo | LockFence | SortElements | Ping | Echo | Hello | Client | Command | Info | Cluster
             | Config | Select | Quit | Reset | ReadOnly | ReadWrite | Ringfort | Auth | Time | Lolwut
             | SlowLog | Monitor | Wait | Asking | Latency | Role | Acl | LastSave | WaitAof | Multi | Discard

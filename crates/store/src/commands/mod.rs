@@ -41,7 +41,7 @@ pub(crate) use hash::field_expiry::named_fields;
 pub(crate) use string::StringError;
 pub(crate) use zset::ranges::Query as RangeQuery;
 
-use crate::{ApplyContext, Store, error::CommandError, guests, keyspace::Reader, task::Started};
+use crate::{ApplyContext, Store, copied_keys, error::CommandError, keyspace::Reader, task::Started};
 
 /// The outcome of a command that cannot become a task. `Ok` means that it has finished.
 type Done = Result<(), CommandError>;
@@ -202,7 +202,7 @@ fn begin(
         Command::SortStore => generic::sort::sort_store(store, args, reply),
         Command::ExpireDue => crate::keyspace::moment::expire_due(store, args, reply),
         Command::ImportPlace => crate::keyspace::import_places::execute(store, args, reply).map(|()| None),
-        Command::Put => guests::put(store, args, reply),
+        Command::Put => copied_keys::put(store, args, reply),
         Command::Restore => generic::dump::restore(store, now_ms, args, reply),
         _ if command.is_json() => {
             store.check_growth(command, args).and_then(|()| json::write(store, command, args, reply))
@@ -295,7 +295,7 @@ pub(crate) fn read(
         Command::LockInfo => lock::info(reader, args, reply),
         Command::LockFence => lock::fence(reader, args, reply),
         Command::SortElements => generic::sort::sort_elements(reader, args, reply),
-        Command::Export => guests::export(reader, args, reply),
+        Command::Export => copied_keys::export(reader, args, reply),
         Command::Dump => generic::dump::dump(reader, args, reply),
         Command::HScan | Command::SScan | Command::ZScan => {
             collection::scan::scan(reader, command, args, reply)

@@ -10,8 +10,8 @@ use crate::{
         BitAccesses, CopyOptions, GeoQuery, RangeQuery, SortQuery, bloom, json, open_payload, open_stream,
         parse_bit_offset, stream,
     },
+    copied_keys,
     error::CommandError,
-    guests,
     number::parse_i64,
     record::{Kind, LOGICAL_EXPIRY_BYTES, LOGICAL_OVERHEAD_BYTES, Record},
     types::{
@@ -213,7 +213,7 @@ impl Estimator<'_> {
             (Command::Restore, [key, _, payload, ..]) => self.restored_growth_max(key, payload),
             (Command::Put, [key, change]) => {
                 let old_bytes = self.record_of(key).map_or(0, Record::logical_bytes);
-                guests::stored_bytes(key, change).saturating_sub(old_bytes)
+                copied_keys::stored_bytes(key, change).saturating_sub(old_bytes)
             }
             (
                 Command::LMove | Command::RPopLPush | Command::BLMove | Command::BRPopLPush,

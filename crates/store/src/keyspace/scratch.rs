@@ -1,4 +1,4 @@
-//! A *scratch store* holds copies of the keys of one command with [guests](crate::guests), so that the command can run
+//! A *scratch store* holds copies of the keys of one command with [copied keys](crate::copied_keys), so that the command can run
 //! without changing the partition's store, its *host*.
 //!
 //! A scratch store takes keys of any slot and keeps them in one table. Making one therefore costs the same for any

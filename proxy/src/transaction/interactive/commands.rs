@@ -1,9 +1,9 @@
 //! Executes any command that is no script, whichever holds its keys lie in.
 //!
-//! A command whose work is small next to its values has a plan, which moves no value. All others use [guests].
+//! A command whose work is small next to its values has a plan, which moves no value. All others use [copied keys].
 
 use super::context::{Call, Context, Effect, HoldId, too_many_writes};
-use super::{Stop, all_keys, databases, guests, moves, sort};
+use super::{Stop, all_keys, copied_keys, databases, moves, sort};
 use crate::gather::{Gather, Join};
 use crate::route;
 use crate::transaction::plan::{is_about_all_keys, key_slots, needs_all_databases, sorts_over_slots};
@@ -44,7 +44,7 @@ pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) 
     if holds.iter().all(|hold| *hold == holds[0]) {
         let hold = holds.first().map_or_else(|| context.any_hold(), |hold| Ok(*hold))?;
         if context.writes.must_copy(hold.partition, command) {
-            return guests::execute(context, command, &holds).await;
+            return copied_keys::execute(context, command, &holds).await;
         }
         return context.call(hold, route::encode_whole(command, Vec::new())).await;
     }
@@ -68,7 +68,7 @@ pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) 
             pop_first(context, command, &holds).await
         }
         Command::XRead | Command::XReadGroup => read_streams(context, command, &holds).await,
-        _ => guests::execute(context, command, &holds).await,
+        _ => copied_keys::execute(context, command, &holds).await,
     }
 }
 

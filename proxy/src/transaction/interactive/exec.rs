@@ -4,7 +4,7 @@
 use super::context::{Call, Context, Effect, too_many_replies};
 use super::runs::{Runs, key_hashes};
 use super::script::Ended;
-use super::{Stop, commands, guests};
+use super::{Stop, commands, copied_keys};
 use crate::transaction::attempt::REPLIES_BYTES_MAX;
 use crate::transaction::plan::{Needs, is_about_all_keys};
 use ringfort_resp::{Command, ReplyWriter};
@@ -19,16 +19,16 @@ use std::collections::BTreeMap;
 /// Time after which no further member of a commit group begins, in µs. The earlier members are waiting for their replies.
 const GROUP_US: u64 = 20_000;
 
-/// Most commands with guests in one wave.
-const WITH_GUESTS_MAX: usize = 64;
+/// Most commands with copied keys in one wave.
+const WITH_COPIED_KEYS_MAX: usize = 64;
 
-/// Commands that are executed together: first those that lie in one hold, and then those with [guests]. That gives the results of
-/// their own order, because no command conflicts with an earlier one that has guests.
+/// Commands that are executed together: first those that lie in one hold, and then those with [copied keys]. That gives the results of
+/// their own order, because no command conflicts with an earlier one that has copied keys.
 #[derive(Default)]
 struct Wave {
     calls: Vec<Call>,
     /// Each with its position among all commands of the wave.
-    with_guests: Vec<(usize, OwnedCommand)>,
+    with_copied_keys: Vec<(usize, OwnedCommand)>,
     /// The hashes of their keys, and whether each is written.
     guarded: BTreeMap<u64, bool>,
 }
@@ -38,8 +38,8 @@ impl Wave {
     fn must_precede(&self, command: &ClientCommand<'_>) -> bool {
         let conflicts =
             |key| self.guarded.get(&key).is_some_and(|is_written| *is_written || command.spec.is_write);
-        !self.with_guests.is_empty()
-            && (self.with_guests.len() == WITH_GUESTS_MAX
+        !self.with_copied_keys.is_empty()
+            && (self.with_copied_keys.len() == WITH_COPIED_KEYS_MAX
                 || is_about_all_keys(command)
                 || matches!(command.spec.command, Command::Sort | Command::SortRo)
                 || key_hashes(command).next().is_none()
@@ -51,13 +51,14 @@ impl Wave {
         if let Some(call) = call {
             return self.calls.push(call);
         }
-        self.with_guests.push((self.calls.len() + self.with_guests.len(), OwnedCommand::copy(command)));
+        self.with_copied_keys
+            .push((self.calls.len() + self.with_copied_keys.len(), OwnedCommand::copy(command)));
         self.guarded.extend(key_hashes(command).map(|key| (key, command.spec.is_write)));
     }
 }
 
-/// Whether a command over several holds is a common one that needs guests and nothing else.
-fn may_share_guests(context: &Context, command: &ClientCommand<'_>) -> bool {
+/// Whether a command over several holds is a common one that needs copied keys and nothing else.
+fn may_share_copied_keys(context: &Context, command: &ClientCommand<'_>) -> bool {
     use Command::{PfCount, Rename, RenameNx, SDiff, SInter, SInterCard, SUnion, ZDiff, ZInter, ZUnion};
     context.needs == Needs::default()
         && command.slots == Slots::Many
@@ -96,7 +97,7 @@ pub(super) async fn execute(context: &mut Context, exec: &ClientCommand<'_>) -> 
             runs.send_calls(context).await?;
         }
         let hold = commands::only_hold(context, &command);
-        let joins_wave = hold.is_some() || may_share_guests(context, &command);
+        let joins_wave = hold.is_some() || may_share_copied_keys(context, &command);
         if !joins_wave || wave.must_precede(&command) {
             execute_wave(context, core::mem::take(&mut wave), &mut out).await?;
         }
@@ -143,12 +144,12 @@ async fn compare_watched_keys(context: &mut Context, encoded: &[u8]) -> Result<(
 
 async fn execute_wave(context: &mut Context, wave: Wave, out: &mut Vec<u8>) -> Result<(), Stop> {
     let mut replies = context.call_all(wave.calls, Effect::Keep).await?;
-    if !wave.with_guests.is_empty() {
+    if !wave.with_copied_keys.is_empty() {
         context.check_duration()?;
         context.reply_bytes += replies.iter().map(Vec::len).sum::<usize>();
-        let commands: Vec<_> = wave.with_guests.iter().map(|(_, owned)| owned.command()).collect();
+        let commands: Vec<_> = wave.with_copied_keys.iter().map(|(_, owned)| owned.command()).collect();
         for ((position, _), reply) in
-            wave.with_guests.iter().zip(guests::execute_all(context, &commands).await?)
+            wave.with_copied_keys.iter().zip(copied_keys::execute_all(context, &commands).await?)
         {
             replies.insert(*position, reply);
         }

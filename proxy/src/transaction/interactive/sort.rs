@@ -4,7 +4,7 @@
 //! strings travel, and GET fetches them only for the elements that LIMIT has selected.
 
 use super::context::{Context, Effect, HoldId};
-use super::{Request, Stop, guests};
+use super::{Request, Stop, copied_keys};
 use ringfort_resp::reply::{self, bulk_content};
 use ringfort_resp::{Command, ReplyWriter, SortOption, SortPattern, sort_options};
 use ringfort_session::{ClientCommand, OwnedCommand};
@@ -67,7 +67,7 @@ pub(super) async fn execute(
     let store = OwnedCommand::decode(context.map.implied_tags(), store, command.ticket)
         .ok_or_else(Stop::malformed)?;
     // This makes the list a copy like the result of any other command, which a later one can take out of the commit.
-    guests::execute(context, &store.command(), &holds[1..]).await
+    copied_keys::execute(context, &store.command(), &holds[1..]).await
 }
 
 /// Returns the array of the elements that the command selects, or its error.

@@ -1,6 +1,6 @@
 //! Collects the writes for an execution's commit, without the values of copies that the execution has overwritten or deleted.
 //!
-//! A *copy* is a `Put`, the result of a command with [guests](super::guests). Many are temporary, as the union of which a
+//! A *copy* is a `Put`, the result of a command with [copied keys](super::copied_keys). Many are temporary, as the union of which a
 //! transaction reads one page. Such a `Put` stays among the writes with an empty value, so that subscribers get the same events,
 //! and later writes give the same replies.
 //!
@@ -16,7 +16,7 @@ use ringfort_resp::commands::is_option;
 use ringfort_resp::{Command, parse_i64};
 use ringfort_ring::PartitionId;
 use ringfort_session::{ClientCommand, encode_command};
-use ringfort_wire::distributed::guests::without_value;
+use ringfort_wire::distributed::copied_keys::without_value;
 use ringfort_wire::distributed::{WRITES_BYTES_MAX, Write, WriteSource, Writes};
 use ringfort_wire::request::CommandBody;
 use std::collections::BTreeMap;
@@ -55,7 +55,7 @@ impl KeptWrites {
         self.bytes
     }
 
-    /// Whether a command with keys in one hold must be executed with guests, so that no write reads a copy.
+    /// Whether a command with keys in one hold must be executed with copied keys, so that no write reads a copy.
     pub(super) fn must_copy(&self, partition: PartitionId, command: &ClientCommand<'_>) -> bool {
         let (spec, args) = (command.spec, command.args);
         // A scratch store would lack the destination of MOVE, and the key of a subcommand.

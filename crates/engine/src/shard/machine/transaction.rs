@@ -21,7 +21,7 @@ use ringfort_store::{
 };
 use ringfort_wire::Sequence;
 use ringfort_wire::carried::reports::Publishes;
-use ringfort_wire::distributed::guests::GUESTS_BYTES_MAX;
+use ringfort_wire::distributed::copied_keys::COPIED_KEYS_BYTES_MAX;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::script::NO_SCRIPT;
 use ringfort_wire::transaction::Commands;
@@ -260,8 +260,8 @@ pub(super) fn apply_one(
         }
         // The fence has passed before the first command, and stands even if an earlier command has released its lock.
         Some((_, Command::LockFence, args)) if args.len() == 2 => reply.ok(),
-        Some((_, Command::WithGuests, args)) => {
-            return apply_with_guests(store, context, &args, steps, reply);
+        Some((_, Command::WithCopiedKeys, args)) => {
+            return apply_with_copied_keys(store, context, &args, steps, reply);
         }
         Some((body, command, args)) => {
             store.select(body.database());
@@ -274,16 +274,16 @@ pub(super) fn apply_one(
     None
 }
 
-/// Applies [`WithGuests`](ringfort_wire::distributed::guests), or starts it if it is long.
+/// Applies [`WithCopiedKeys`](ringfort_wire::distributed::copied_keys), or starts it if it is long.
 #[cold]
-fn apply_with_guests(
+fn apply_with_copied_keys(
     store: &mut Store,
     context: &ApplyContext,
     args: &[&[u8]],
     steps: usize,
     reply: &mut ReplyWriter<'_>,
 ) -> Option<Task> {
-    const { assert!(GUESTS_BYTES_MAX == VALUE_BYTES_MAX, "the store limits records by the largest value") };
+    const { assert!(COPIED_KEYS_BYTES_MAX == VALUE_BYTES_MAX, "the store limits records by the largest value") };
     let Some((body, command, own_args)) = args.first().and_then(|command| parse(command)) else {
         reply.error(MALFORMED);
         return None;
@@ -291,7 +291,7 @@ fn apply_with_guests(
     store.select(body.database());
     // The outer reply is the same in both protocols.
     let reply = &mut ReplyWriter::new(reply.buffer(), body.protocol);
-    store.apply_with_guests(context, command, &own_args, &args[1..], steps, reply)
+    store.apply_with_copied_keys(context, command, &own_args, &args[1..], steps, reply)
 }
 
 /// Whether an OBJECT subcommand returns access statistics. These differ between replicas, so they may not appear in a

@@ -91,7 +91,7 @@ pub(super) static INTERNAL: [CommandSpec; 37] = [
     row(Command::ExpireDue, "exec", 3, Scope::Slot).flags(&["write"]).key(&[&["RW", "delete"]]).level(8),
     row(Command::Export, "exec", 2, Scope::Slot).key(&[&["RO", "access"]]).level(7),
     row(Command::Unchanged, "exists", 3, Scope::Slot).key(&[&["RO"]]).level(10),
-    row(Command::WithGuests, "exec", -2, Scope::Slot).level(7),
+    row(Command::WithCopiedKeys, "exec", -2, Scope::Slot).level(7),
     row(Command::SortElements, "sort", -4, Scope::Slot).key(&[&["RO", "access"]]).level(8),
     row(Command::SortStore, "sort", 3, Scope::Slot)
         .flags(&["write", "denyoom"])

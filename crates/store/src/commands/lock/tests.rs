@@ -207,8 +207,16 @@ fn a_lock_that_was_exported_cannot_be_put_anywhere() {
 
     let mut out = Vec::new();
     let reply = &mut ReplyWriter::new(&mut out, Protocol::Resp2);
-    let (args, guest): ([&[u8]; 2], [&[u8]; 3]) = ([b"guest", b"{t}k"], [&[0], b"guest", &record]);
-    let task = session.store.apply_with_guests(&CONTEXT, Command::Rename, &args, &guest, usize::MAX, reply);
+    let (args, copied_key): ([&[u8]; 2], [&[u8]; 3]) =
+        ([b"copied key", b"{t}k"], [&[0], b"copied key", &record]);
+    let task = session.store.apply_with_copied_keys(
+        &CONTEXT,
+        Command::Rename,
+        &args,
+        &copied_key,
+        usize::MAX,
+        reply,
+    );
     let text = String::from_utf8(out).unwrap();
     assert!(task.is_none() && text.starts_with("*1\r\n") && text.contains("-WRONGTYPE A lock"), "{text}");
 }

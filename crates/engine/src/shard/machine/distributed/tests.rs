@@ -1,10 +1,10 @@
 //! Test harness: a leader that applies in slices and executes `Try`, and a follower that applies each entry at once and is
 //! restored from a snapshot after it. They must give the same answers and have the same digest.
 
+mod copied_keys;
 mod drafts;
 mod flushes;
 mod following;
-mod guests;
 mod holds;
 mod keys;
 mod locks;

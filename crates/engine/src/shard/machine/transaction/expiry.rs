@@ -95,17 +95,18 @@ impl TryExpiry {
 
 /// Judges the keys that an encoded command names in its hold.
 fn look_at_named(moment: &Moment, store: &Store, command: &[u8]) {
-    let (mut parsed, mut guests) = (parse(command), BTreeSet::new());
-    // A guest may be in this store too, but belongs to another hold, whose draft is not installed.
-    if let Some((_, Command::WithGuests, args)) = &parsed
+    let (mut parsed, mut copied_keys) = (parse(command), BTreeSet::new());
+    // A copied key may be in this store too, but belongs to another hold, whose draft is not installed.
+    if let Some((_, Command::WithCopiedKeys, args)) = &parsed
         && let [inner, ref rest @ ..] = args[..]
     {
         let name = |&[database, key, _]: &[_; 3]| Some(Name { key, database: *<[u8]>::first(database)? });
-        guests.extend(rest.as_chunks().0.iter().filter_map(name));
+        copied_keys.extend(rest.as_chunks().0.iter().filter_map(name));
         parsed = parse(inner);
     }
     let Some((body, command, args)) = parsed else { return };
-    for name in named_keys(store, body.database(), command, &args).filter(|name| !guests.contains(name)) {
+    for name in named_keys(store, body.database(), command, &args).filter(|name| !copied_keys.contains(name))
+    {
         if !moment.look_at(store, name) && command == Command::Export {
             moment.look_at_exported(store, name);
         }

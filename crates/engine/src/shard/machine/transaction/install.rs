@@ -66,7 +66,7 @@ fn is_over_all_keys(command: Command) -> bool {
 /// Installs the keys that an encoded command names. Returns `false` instead if it may touch others too.
 fn install_named(store: &mut Store, draft: &Draft, command: &[u8]) -> bool {
     let (command, args) = match parse(command) {
-        Some((_, Command::WithGuests, args)) => match args.first().and_then(|command| parse(command)) {
+        Some((_, Command::WithCopiedKeys, args)) => match args.first().and_then(|command| parse(command)) {
             Some((_, command, args)) => (command, args),
             None => return true,
         },

@@ -153,14 +153,17 @@ fn commands_that_do_not_name_their_keys_see_the_whole_draft() {
 }
 
 #[test]
-fn commands_with_guests_see_the_draft() {
+fn commands_with_copied_keys_see_the_draft() {
     let mut p = Partition::new();
     let mut series = Series::begin(&mut p, 1, "f b");
     series.keep(&mut p, &["SADD b x", "SET {b}x y"]);
     let mut keep = |command, args: &[&[u8]]| series.keep_encoded(&mut p, 0, &joined([encode(command, args)]));
     assert_ne!(keep(Command::Export, &[b"b"]), "*1|$-1");
-    assert_eq!(keep(Command::WithGuests, &[&command("SUNION n b"), &[0], b"n", b""]), "*1|*1|$11|*1|$1|x");
-    assert_eq!(keep(Command::WithGuests, &[&command("SORT b BY nosort GET {b}*")]), "*1|*1|$11|*1|$1|y");
+    assert_eq!(
+        keep(Command::WithCopiedKeys, &[&command("SUNION n b"), &[0], b"n", b""]),
+        "*1|*1|$11|*1|$1|x"
+    );
+    assert_eq!(keep(Command::WithCopiedKeys, &[&command("SORT b BY nosort GET {b}*")]), "*1|*1|$11|*1|$1|y");
     assert_eq!(keep(Command::Put, &[b"b", &[0; 8]]), "*1|+OK");
     assert_eq!(keep(Command::Export, &[b"b"]), "*1|$-1");
 }

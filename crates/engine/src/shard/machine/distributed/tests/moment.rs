@@ -149,10 +149,10 @@ fn another_clock_ends_no_lock() {
 }
 
 #[test]
-fn a_guest_is_left_to_its_own_hold() {
+fn a_copied_key_is_left_to_its_own_hold() {
     let mut p = Partition::held_after(&["SET n v PX 50", "SET b v PX 50"]);
-    let with_guest = encode(Command::WithGuests, &[&command("SUNION n b")[..], &[0], b"n", b""]);
-    let tried = p.try_ahead(TryOptions::default(), &[], &joined([with_guest]));
+    let with_copied_key = encode(Command::WithCopiedKeys, &[&command("SUNION n b")[..], &[0], b"n", b""]);
+    let tried = p.try_ahead(TryOptions::default(), &[], &joined([with_copied_key]));
     p.send(&run(1, &tried.writes));
     assert_eq!([p.peek("EXISTS n"), p.peek("EXISTS b")], [":1", ":0"]);
 }

@@ -1,5 +1,5 @@
 //! Executes a command in the hold of its largest keys, with copies of its other keys as
-//! [guests](ringfort_wire::distributed::guests). No command needs code of its own for that.
+//! [copied keys](ringfort_wire::distributed::copied_keys). No command needs code of its own for that.
 
 use super::Stop;
 use super::commands::is_nil;
@@ -11,24 +11,24 @@ use ringfort_resp::reply::{self, bulk_content};
 use ringfort_resp::{Command, parse_i64};
 use ringfort_ring::UNSHARDED_DATABASES;
 use ringfort_session::ClientCommand;
-use ringfort_wire::distributed::guests::GUESTS_BYTES_MAX;
+use ringfort_wire::distributed::copied_keys::COPIED_KEYS_BYTES_MAX;
 use std::collections::BTreeMap;
 
 /// Most bytes of a key that an error shows.
 const SHOWN_KEY_BYTES: usize = 100;
 
-/// Most bytes of the guests of several commands that travel together.
+/// Most bytes of the copied keys of several commands that travel together.
 const SHARED_BYTES_MAX: i64 = 1 << 20;
 
 /// The distinct keys of a command, each as its database and name, with their holds.
 type Keys<'a> = BTreeMap<(u8, &'a [u8]), HoldId>;
 
-/// A command whose keys are divided into those of its host and its guests.
+/// A command whose keys are divided into those of its host and its copied keys.
 struct Placed<'a> {
     command: &'a ClientCommand<'a>,
     host: HoldId,
-    guests: Keys<'a>,
-    /// About the size of the guests; 0 if it was not asked for.
+    copied_keys: Keys<'a>,
+    /// About the size of the copied keys; 0 if it was not asked for.
     bytes: i64,
 }
 
@@ -68,9 +68,10 @@ pub(super) async fn execute_all(
 
 async fn execute_placed(context: &mut Context, placed: &[Placed<'_>]) -> Result<Vec<Vec<u8>>, Stop> {
     let export = |(&(database, key), &hold)| (hold, context.encode(Command::Export, database, &[key]));
-    let exports = placed.iter().flat_map(|placed| &placed.guests).map(export).collect();
+    let exports = placed.iter().flat_map(|placed| &placed.copied_keys).map(export).collect();
     let mut records = context.call_all(exports, Effect::Discard).await?.into_iter();
-    let calls = placed.iter().map(|placed| Ok((placed.host, placed.with_guests(context, &mut records)?)));
+    let calls =
+        placed.iter().map(|placed| Ok((placed.host, placed.with_copied_keys(context, &mut records)?)));
     let calls = calls.collect::<Result<_, Stop>>()?;
     let mut replies = Vec::new();
     for (answer, Placed { command, .. }) in
@@ -139,35 +140,35 @@ async fn place<'a>(
 impl<'a> Placed<'a> {
     fn new(command: &'a ClientCommand<'a>, mut keys: Keys<'a>, host: HoldId, bytes: i64) -> Self {
         keys.retain(|_, hold| *hold != host);
-        Self { command, host, guests: keys, bytes }
+        Self { command, host, copied_keys: keys, bytes }
     }
 
-    /// Encodes the `WithGuests`, and takes the answers to its guests' `Export` from the front of `exported`.
-    fn with_guests(
+    /// Encodes the `WithCopiedKeys`, and takes the answers to its copied keys' `Export` from the front of `exported`.
+    fn with_copied_keys(
         &self,
         context: &Context,
         exported: &mut impl Iterator<Item = Vec<u8>>,
     ) -> Result<Vec<u8>, Stop> {
-        let replies: Vec<_> = exported.take(self.guests.len()).collect();
+        let replies: Vec<_> = exported.take(self.copied_keys.len()).collect();
         let whole = route::encode_whole(self.command, Vec::new());
         let (mut args, mut bytes) = (vec![&whole[..]], 0);
-        for ((database, key), reply) in self.guests.keys().zip(&replies) {
+        for ((database, key), reply) in self.copied_keys.keys().zip(&replies) {
             let record = if is_nil(reply) {
                 &[]
             } else {
                 bulk_content(reply).ok_or_else(|| Stop::Refused(reply.clone()))?
             };
             bytes += record.len();
-            if bytes > GUESTS_BYTES_MAX {
+            if bytes > COPIED_KEYS_BYTES_MAX {
                 return Err(too_large(self.command, key, record.len()));
             }
             args.extend([core::slice::from_ref(database), key, record]);
         }
-        Ok(context.encode(Command::WithGuests, self.command.database(), &args))
+        Ok(context.encode(Command::WithCopiedKeys, self.command.database(), &args))
     }
 }
 
-/// Splits the answer to `WithGuests` into the command's reply, and a `Put` for each changed key.
+/// Splits the answer to `WithCopiedKeys` into the command's reply, and a `Put` for each changed key.
 fn changes_of(context: &Context, answer: &[u8]) -> Option<(Vec<u8>, Vec<Call>)> {
     let elements = reply::array_elements(answer)?;
     let (reply, changes) = elements.split_first()?;

@@ -1,6 +1,6 @@
 //! Executes a command whose keys lie in several stores, without any code of that command's own.
 //!
-//! `Export` serialises a key. [`Store::apply_with_guests`] runs the command in a scratch store that has such *guests* and
+//! `Export` serialises a key. [`Store::apply_with_copied_keys`] runs the command in a scratch store that has such *copied keys* and
 //! the store's own keys, and answers with a *change* for each key that it has changed there. `Put` applies a change in
 //! the store of its key. The wire crate defines the arguments and replies of the three commands.
 //!
@@ -84,7 +84,7 @@ pub(crate) fn put(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>
     store.touch(place, &key, now_ms);
     let decode = async |_: Inputs<'_>, call: &mut Call<'_>| {
         let decoded = DecodedRecord::decode(call.args[0], &mut call.pace).await?;
-        // A lock may travel as a guest, which a command can overwrite, but is never stored a second time.
+        // A lock may travel as a copied key, which a command can overwrite, but is never stored a second time.
         if decoded.as_ref().is_some_and(DecodedRecord::is_lock) {
             return Err(Malformed.into());
         }

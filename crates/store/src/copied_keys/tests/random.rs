@@ -133,7 +133,7 @@ fn run(seed: u64, changing: &mut BTreeSet<Command>) {
 }
 
 #[test]
-fn guests_give_the_replies_keys_and_events_of_one_store() {
+fn copied_keys_give_the_replies_keys_and_events_of_one_store() {
     let mut changing = BTreeSet::new();
     let writes =
         SEVERAL_KEYS.split("; ").map(|line| split(line).0).filter(|command| !Store::is_read(*command));

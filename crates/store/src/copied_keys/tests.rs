@@ -1,4 +1,4 @@
-//! Runs commands with guests in two stores, as a coordinator does, and compares them with one store that has all keys.
+//! Runs commands with copied keys in two stores, as a coordinator does, and compares them with one store that has all keys.
 
 mod random;
 
@@ -77,16 +77,22 @@ impl Pair {
         self.finish(name, |store, reply| store.apply_begin(&ctx, command, args, steps, reply))
     }
 
-    fn with_guests(&mut self, host: &[u8], command: Command, args: &[&[u8]], guests: &[&[u8]]) -> Vec<u8> {
+    fn with_copied_keys(
+        &mut self,
+        host: &[u8],
+        command: Command,
+        args: &[&[u8]],
+        copied_keys: &[&[u8]],
+    ) -> Vec<u8> {
         let (ctx, steps, digest) = (self.ctx, self.steps, self.store_of(host).digest());
         let answer = self.finish(Name { key: host, database: self.database }, |store, reply| {
-            store.apply_with_guests(&ctx, command, args, guests, steps, reply)
+            store.apply_with_copied_keys(&ctx, command, args, copied_keys, steps, reply)
         });
-        assert_eq!(self.store_of(host).digest(), digest, "WithGuests has changed its store");
+        assert_eq!(self.store_of(host).digest(), digest, "WithCopiedKeys has changed its store");
         answer
     }
 
-    /// Runs a command in the slot of its key number `host`, with all keys of other slots as guests.
+    /// Runs a command in the slot of its key number `host`, with all keys of other slots as copied keys.
     fn run_at(&mut self, host: usize, line: &str) -> Vec<u8> {
         self.ctx.seed += 1;
         let (command, words) = split(line);
@@ -95,16 +101,16 @@ impl Pair {
         scratch.select(self.database);
         let names = super::host::names_of(command, &args, &scratch);
         let host = names.get(host % names.len().max(1)).map_or(TAGS[0].as_bytes(), |name| name.key);
-        let mut guests = Vec::new();
+        let mut copied_keys = Vec::new();
         for name in names.into_iter().filter(|name| slot_of(name.key) != slot_of(host)) {
             let record = self.apply(name, Command::Export, &[name.key]);
             if record.starts_with(b"-") {
                 return record;
             }
             let record = parsed(&record).as_bytes().unwrap_or_default().to_vec();
-            guests.extend([vec![name.database], name.key.to_vec(), record]);
+            copied_keys.extend([vec![name.database], name.key.to_vec(), record]);
         }
-        let answer = self.with_guests(host, command, &args, &slices(&guests));
+        let answer = self.with_copied_keys(host, command, &args, &slices(&copied_keys));
         let value = parsed(&answer);
         let Some([answer, changes @ ..]) = value.elements() else { return answer };
         for [database, key, change] in changes.as_chunks().0 {
@@ -173,7 +179,7 @@ fn a_large_scratch_store_is_freed_incrementally() {
 }
 
 #[test]
-fn emptying_a_guest_does_not_change_its_expiry_but_replacing_it_does() {
+fn emptying_a_copied_key_does_not_change_its_expiry_but_replacing_it_does() {
     use crate::{has_expiry_changed, track_expiry};
     for (line, is_changed) in
         [("LMOVE A:l C:to LEFT LEFT", false), ("RENAME A:l C:to", true), ("ZUNIONSTORE A:l 1 C:none", true)]
@@ -190,26 +196,29 @@ fn emptying_a_guest_does_not_change_its_expiry_but_replacing_it_does() {
 }
 
 #[test]
-fn a_guest_hides_a_key_of_the_host() {
+fn a_copied_key_hides_a_key_of_the_host() {
     let mut pair = Pair::new(usize::MAX);
     pair.write("SET A:k own");
-    pair.write("SET C:k guest");
+    pair.write("SET C:k copied key");
     let (key, record) = (&split("GET A:k").1[0], pair.export("C:k"));
     assert_eq!(
-        pair.with_guests(key, Command::StrLen, &[key], &[&[0], key, &record]),
+        pair.with_copied_keys(key, Command::StrLen, &[key], &[&[0], key, &record]),
         b"*1\r\n$4\r\n:5\r\n\r\n"
     );
-    assert_eq!(pair.with_guests(key, Command::StrLen, &[key], &[&[0], key, b""]), b"*1\r\n$4\r\n:0\r\n\r\n");
+    assert_eq!(
+        pair.with_copied_keys(key, Command::StrLen, &[key], &[&[0], key, b""]),
+        b"*1\r\n$4\r\n:0\r\n\r\n"
+    );
 }
 
 #[test]
-fn a_guest_does_not_expire_between_the_times_of_two_holds() {
+fn a_copied_key_does_not_expire_between_the_times_of_two_holds() {
     let mut pair = Pair::new(usize::MAX);
     pair.write("SET A:k v PX 5");
     pair.write("SET C:k v PX 9");
     let ((_, keys), record) = (split("EXISTS A:k C:k"), pair.export("A:k"));
     pair.ctx.log_time_ms += 9;
-    let answer = pair.with_guests(&keys[1], Command::Exists, &slices(&keys), &[&[0], &keys[0], &record]);
+    let answer = pair.with_copied_keys(&keys[1], Command::Exists, &slices(&keys), &[&[0], &keys[0], &record]);
     assert_eq!(answer, b"*1\r\n$4\r\n:1\r\n\r\n");
 }
 
@@ -219,7 +228,7 @@ fn a_key_that_is_put_outlives_the_later_time_of_its_hold() {
     pair.write("SET A:k v PX 5");
     let ((_, keys), record) = (split("RENAME A:k C:k"), pair.export("A:k"));
     pair.ctx.log_time_ms += 9;
-    let answer = pair.with_guests(&keys[1], Command::Rename, &slices(&keys), &[&[0], &keys[0], &record]);
+    let answer = pair.with_copied_keys(&keys[1], Command::Rename, &slices(&keys), &[&[0], &keys[0], &record]);
     let (ringfort_resp::Value::Array(elements), _) = reply::parse(&answer).unwrap().unwrap() else {
         panic!("no changes");
     };
@@ -235,7 +244,8 @@ fn a_limit_refuses_the_whole_command() {
     pair.write("SET A:k v");
     let (_, words) = split(&format!("RENAME A:k C:{}", "k".repeat(KEY_BYTES_MAX)));
     let record = pair.export("A:k");
-    let answer = pair.with_guests(&words[1], Command::Rename, &slices(&words), &[&[0], &words[0], &record]);
+    let answer =
+        pair.with_copied_keys(&words[1], Command::Rename, &slices(&words), &[&[0], &words[0], &record]);
     assert!(answer.starts_with(b"-ERR key exceeds"));
     assert_eq!(pair.stores[1].take_refusal(), Some(Limit::Key(KEY_BYTES_MAX)));
 }
@@ -255,9 +265,9 @@ fn a_key_that_is_too_large_does_not_travel() {
     }
     // An own key of any size is shared, but a change of that size is refused.
     let (_, keys) = split("COPY A:k C:to");
-    let (ctx, guest): (_, [&[u8]; 3]) = (pair.ctx, [&[0], &keys[1], b""]);
+    let (ctx, copied_key): (_, [&[u8]; 3]) = (pair.ctx, [&[0], &keys[1], b""]);
     let answer = pair.finish(Name::of_first(&keys[0]), |store, reply| {
-        store.apply_with_guests(&ctx, Command::Copy, &slices(&keys), &guest, usize::MAX, reply)
+        store.apply_with_copied_keys(&ctx, Command::Copy, &slices(&keys), &copied_key, usize::MAX, reply)
     });
     assert!(answer.starts_with(b"-CROSSSLOT") && pair.stores[0].take_refusal().is_none());
 }
@@ -296,14 +306,14 @@ fn damaged_records_and_changes_are_errors_or_valid() {
     }
     let record = pair.export("A:0");
     let too_long = vec![0; KEY_BYTES_MAX + 1];
-    for guests in [
+    for copied_keys in [
         &[&[0][..], key][..],
         &[&[], key, b""],
         &[&[32], key, b""],
         &[&[0], key, b"x"],
         &[&[0], &too_long, &record],
     ] {
-        assert!(pair.with_guests(key, Command::Get, &[key], guests).starts_with(b"-ERR malformed"));
+        assert!(pair.with_copied_keys(key, Command::Get, &[key], copied_keys).starts_with(b"-ERR malformed"));
     }
-    assert!(pair.with_guests(key, Command::FlushAll, &[], &[]).starts_with(b"-ERR"));
+    assert!(pair.with_copied_keys(key, Command::FlushAll, &[], &[]).starts_with(b"-ERR"));
 }

@@ -1,19 +1,19 @@
 //! The internal commands with which a transaction executes a command whose keys lie in several holds.
 //!
-//! The command runs where one of its keys is, and copies of the other keys travel there as *guests*. All three commands
+//! The command runs where one of its keys is, and copies of the other keys travel there as *copied keys*. All three commands
 //! are sent in a `Try`, and only `Put` becomes a write of the `Run`.
 //!
 //! | command | arguments | reply |
 //! | --- | --- | --- |
 //! | `Export` | key | the key's record as a bulk string, or nil. An error that starts with `CROSSSLOT` if it is too large |
-//! | `WithGuests` | the encoded command; then for each guest its database (1 byte), its key, and its record, which is empty if the key does not exist | an array: the command's reply as a bulk string; then for each key that the command would change, guest or not, its database as an integer, its key and its change. An error that starts with `CROSSSLOT` if the changes are too large |
+//! | `WithCopiedKeys` | the encoded command; then for each copied key its database (1 byte), its key, and its record, which is empty if the key does not exist | an array: the command's reply as a bulk string; then for each key that the command would change, copied key or not, its database as an integer, its key and its change. An error that starts with `CROSSSLOT` if the changes are too large |
 //! | `Put` | key, change | OK |
 //!
-//! `Export` and `WithGuests` change nothing. A *change* has the key's new record or its deletion, and the events to report.
+//! `Export` and `WithCopiedKeys` change nothing. A *change* has the key's new record or its deletion, and the events to report.
 //! The store defines their formats.
 
-/// Most bytes of the records of one command's guests, and of its changes.
-pub const GUESTS_BYTES_MAX: usize = 32 << 20;
+/// Most bytes of the records of one command's copied keys, and of its changes.
+pub const COPIED_KEYS_BYTES_MAX: usize = 32 << 20;
 
 /// A change with the events of `change` that stores an empty string; `None` if `change` deletes its key or is malformed.
 /// It can take the place of a change whose value nothing reads.

@@ -1,4 +1,4 @@
-//! `WithGuests`: fills a scratch store, executes a command there, and answers with what the command has changed.
+//! `WithCopiedKeys`: fills a scratch store, executes a command there, and answers with what the command has changed.
 
 use core::cell::RefCell;
 use std::collections::{BTreeMap, btree_map::Entry};
@@ -18,31 +18,31 @@ use crate::{ApplyContext, Name, Store, Task};
 impl Store {
     /// Like [`Store::apply_begin`], for a command some of whose keys lie in other stores, but changes nothing.
     ///
-    /// `guests` has three elements for each such key: its database as one byte, the key, and the record that
-    /// [`Command::Export`] has returned, which is empty if the key does not exist. A guest hides a key of this store.
+    /// `copied_keys` has three elements for each such key: its database as one byte, the key, and the record that
+    /// [`Command::Export`] has returned, which is empty if the key does not exist. A copied key hides a key of this store.
     ///
     /// The reply is an array. The command's reply comes first, as a bulk string. For each key that the command would
     /// change, its database, the key and the argument for [`Command::Put`] follow. The reply is an error instead if a
-    /// guest is malformed, if the changes are too large, or if a [limit](Store::take_refusal) refuses the command.
+    /// copied key is malformed, if the changes are too large, or if a [limit](Store::take_refusal) refuses the command.
     #[must_use]
-    pub fn apply_with_guests(
+    pub fn apply_with_copied_keys(
         &mut self,
         ctx: &ApplyContext,
         command: Command,
         args: &[&[u8]],
-        guests: &[&[u8]],
+        copied_keys: &[&[u8]],
         steps: usize,
         reply: &mut ReplyWriter<'_>,
     ) -> Option<Task> {
-        let (all_args, args_len, ctx) = ([args, guests].concat(), args.len(), *ctx);
+        let (all_args, args_len, ctx) = ([args, copied_keys].concat(), args.len(), *ctx);
         self.turn_steps = steps;
-        self.prepare(&ctx, Command::WithGuests, &all_args);
+        self.prepare(&ctx, Command::WithCopiedKeys, &all_args);
         self.count_args(&all_args);
         let store = self.new_scratch();
         self.begin_task(&all_args, reply, async move |host, call| {
-            let (args, guests) = call.args.split_at(args_len);
+            let (args, copied_keys) = call.args.split_at(args_len);
             let mut scratch = Scratch { store, host, ctx, steps, stamps: BTreeMap::new(), counted_work: 0 };
-            let done = scratch.run(command, args, guests, call).await;
+            let done = scratch.run(command, args, copied_keys, call).await;
             host.borrow_mut().discard_scratch(scratch.store);
             done
         })
@@ -67,17 +67,17 @@ impl<'a> Scratch<'a> {
         &mut self,
         command: Command,
         args: &[&'a [u8]],
-        guests: &[&'a [u8]],
+        copied_keys: &[&'a [u8]],
         call: &mut Call<'_>,
     ) -> Result<(), CommandError> {
-        let (guests, []) = guests.as_chunks() else { return Err(Malformed.into()) };
+        let (copied_keys, []) = copied_keys.as_chunks() else { return Err(Malformed.into()) };
         if !command.spec().has_keys() {
             return Err(CommandError::NotServed);
         }
         // The task has just copied the arguments.
         call.pace.spend(call.args.iter().map(|arg| arg.len()).sum::<usize>() / BYTES_PER_STEP).await;
-        for guest in guests {
-            self.add_guest(guest, &mut call.pace).await?;
+        for copied_key in copied_keys {
+            self.add_copied_key(copied_key, &mut call.pace).await?;
         }
         for name in names_of(command, args, &self.store) {
             self.add_own_key(name)?;
@@ -93,8 +93,12 @@ impl<'a> Scratch<'a> {
         self.write_reply(&answer, call).await
     }
 
-    async fn add_guest(&mut self, guest: &[&'a [u8]; 3], pace: &mut Pace) -> Result<(), CommandError> {
-        let &[&[database], key, record] = guest else { return Err(Malformed.into()) };
+    async fn add_copied_key(
+        &mut self,
+        copied_key: &[&'a [u8]; 3],
+        pace: &mut Pace,
+    ) -> Result<(), CommandError> {
+        let &[&[database], key, record] = copied_key else { return Err(Malformed.into()) };
         if !self.store.has_database(database) || key.len() > self.store.key_bytes_max() && !record.is_empty()
         {
             return Err(Malformed.into());
@@ -118,7 +122,7 @@ impl<'a> Scratch<'a> {
         Ok(())
     }
 
-    /// Shares a key of the host, unless it is a guest or was added before.
+    /// Shares a key of the host, unless it is a copied key or was added before.
     fn add_own_key(&mut self, name: Name<'a>) -> Result<(), CommandError> {
         let Entry::Vacant(stamp) = self.stamps.entry(name) else { return Ok(()) };
         let host = self.host.borrow();

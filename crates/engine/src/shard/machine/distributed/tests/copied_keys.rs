@@ -1,4 +1,4 @@
-//! `Export` and `WithGuests` in a `Try`, and `Put` in a `Try` and in its `Run`.
+//! `Export` and `WithCopiedKeys` in a `Try`, and `Put` in a `Try` and in its `Run`.
 
 use super::*;
 use ringfort_resp::reply::{self, Value};
@@ -26,7 +26,7 @@ impl Partition {
 }
 
 #[test]
-fn a_long_rename_with_a_guest_runs_in_slices_on_every_replica() {
+fn a_long_rename_with_a_copied_key_runs_in_slices_on_every_replica() {
     let mut p = Partition::in_slices(20);
     p.write(&(0..3000).fold("SADD f".to_owned(), |text, n| format!("{text} {n}")));
     p.send(&hold(1, "f b"));
@@ -34,7 +34,7 @@ fn a_long_rename_with_a_guest_runs_in_slices_on_every_replica() {
     let pauses = p.pauses;
     let record = p.try_read(encode(Command::Export, &["f"]));
     let args = [&command("RENAME f b")[..], &[0], b"f", record.as_bytes().unwrap()];
-    let answer = p.try_read(encode(Command::WithGuests, &args));
+    let answer = p.try_read(encode(Command::WithCopiedKeys, &args));
     let (reply, changes) = answer.elements().unwrap().split_first().unwrap();
     assert_eq!(reply.as_bytes(), Some(&b"+OK\r\n"[..]));
     let put = |[_, key, change]: &[Value; 3]| {
@@ -52,12 +52,12 @@ fn a_long_rename_with_a_guest_runs_in_slices_on_every_replica() {
 }
 
 #[test]
-fn a_limit_aborts_a_command_with_guests_as_it_aborts_the_command_itself() {
+fn a_limit_aborts_a_command_with_copied_keys_as_it_aborts_the_command_itself() {
     let mut p = Partition::new();
     p.send(&hold(1, "b"));
     let long = command(&format!("RENAME b {{b}}{}", "k".repeat(ringfort_store::KEY_BYTES_MAX)));
-    let (answer, _) = p.try_encoded(&[encode(Command::WithGuests, &[&long])]);
+    let (answer, _) = p.try_encoded(&[encode(Command::WithCopiedKeys, &[&long])]);
     assert!(answer.starts_with(b"-EXECABORT"));
     assert_eq!(answer, p.try_encoded(&[long]).0);
-    assert!(p.try_read(encode(Command::WithGuests, &["x"])).as_error().is_some());
+    assert!(p.try_read(encode(Command::WithCopiedKeys, &["x"])).as_error().is_some());
 }
