@@ -2,7 +2,7 @@
 //!
 //! | file | what |
 //! | --- | --- |
-//! | `lock` | held by the running node; has the [`super::ballast`] |
+//! | `lock` | held by the running node; has the [`super::disk_reserve`] |
 //! | `node.json` | [`Identity`]: written at the first start, and when the number of workers changes |
 //! | `cluster.json` | the last cluster map seen |
 //! | `boot` | the machine's boot id at the last start, if it has one; after a planned stop also the ends of the logs, and `clean` |
@@ -139,7 +139,7 @@ impl Folder {
             note: OnceLock::new(),
             lock: Some(lock),
         };
-        folder.adjust_ballast();
+        folder.adjust_disk_reserve();
         folder.identity.check_layout(path)?;
         if folder.identity.workers != workers {
             let divided =
@@ -182,9 +182,9 @@ impl Folder {
         }
     }
 
-    /// Allocates or frees the [`super::ballast`], as the free space requires.
-    pub(super) fn adjust_ballast(&self) {
-        self.lock.iter().for_each(super::ballast::adjust);
+    /// Allocates or frees the [`super::disk_reserve`], as the free space requires.
+    pub(super) fn adjust_disk_reserve(&self) {
+        self.lock.iter().for_each(super::disk_reserve::adjust);
     }
 
     /// Returns the folder's random id.

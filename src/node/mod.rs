@@ -5,8 +5,8 @@
 mod access_leases;
 mod addresses;
 mod admissions;
-mod ballast;
 mod control;
+mod disk_reserve;
 mod events;
 mod folder;
 pub(crate) mod invitations;

@@ -8,7 +8,7 @@ use crate::node::folder::progress::{Contents, FoundFolder};
 use crate::node::folder::{self, Folder};
 use crate::node::metrics::Metrics;
 use crate::node::witness::Witness;
-use crate::node::{NodeOptions, addresses, ballast, bind, events, listeners, random, sentinel, settle};
+use crate::node::{NodeOptions, addresses, bind, disk_reserve, events, listeners, random, sentinel, settle};
 use anyhow::Context as _;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::failpoint;
@@ -167,7 +167,7 @@ pub(super) async fn open(
     spawn_local(async move { serve_cluster_queries(&*process, &ringfort_net::system::boot_us).await });
     events::start(&control, has_disk.then_some(data_dir.as_path()));
     spawn_local(Rc::clone(&control).keep_seen_folders());
-    spawn_local(keep_ballast(Rc::clone(&control)));
+    spawn_local(keep_disk_reserve(Rc::clone(&control)));
     spawn_local(crate::node::refusals::watch(Arc::clone(&control.metrics)));
     let memory_bytes = ringfort_net::process::machine_memory();
     shared.clients.set_machine_memory(memory_bytes);
@@ -196,11 +196,11 @@ async fn follow_level(shared: Arc<Shared>, secret: PeerSecret) {
     }
 }
 
-/// Periodically allocates or frees the [`ballast`].
-async fn keep_ballast(control: Rc<Control>) {
+/// Periodically allocates or frees the [`disk_reserve`].
+async fn keep_disk_reserve(control: Rc<Control>) {
     loop {
-        tokio::time::sleep(ballast::INTERVAL).await;
-        control.folder.adjust_ballast();
+        tokio::time::sleep(disk_reserve::INTERVAL).await;
+        control.folder.adjust_disk_reserve();
     }
 }
 

@@ -77,7 +77,7 @@ fn wait_for_share(cluster: &Cluster, partitions: usize) {
 /// Copies a data folder over the files of another one, which keep their inodes.
 fn copy_in_place(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("the folder is made");
-    // The lock file has only the ballast, which is large.
+    // The lock file has only the reserve, which is large.
     for entry in fs::read_dir(from).expect("a folder").flatten().filter(|entry| entry.file_name() != "lock") {
         match fs::read(entry.path()) {
             Ok(bytes) => fs::write(to.join(entry.file_name()), bytes).expect("the file is written"),

@@ -10,11 +10,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
 /// Enough for the writes in flight, for elections, and for many thousand reads over several slots.
-const BALLAST_BYTES: u64 = 16 << 20;
+const RESERVE_BYTES: u64 = 16 << 20;
 /// Time between two calls of [`adjust`].
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Allocates or frees the ballast, as the free space requires. A file system that cannot allocate ahead gets none.
+/// Allocates or frees the reserve, as the free space requires. A file system that cannot allocate ahead gets none.
 pub(super) fn adjust(lock: &File) {
     if let Err(error) = try_adjust(lock) {
         tracing::trace!(%error, "no disk space is set aside");
@@ -24,15 +24,15 @@ pub(super) fn adjust(lock: &File) {
 fn try_adjust(lock: &File) -> io::Result<()> {
     let stat = rustix::fs::fstatvfs(lock)?;
     let free = stat.f_bavail.saturating_mul(stat.f_frsize);
-    let is_allocated = lock.metadata()?.blocks() * 512 >= BALLAST_BYTES;
+    let is_allocated = lock.metadata()?.blocks() * 512 >= RESERVE_BYTES;
     if is_allocated && free < DISK_FREE_MIN / RESERVE_END_DIVISOR {
         lock.set_len(0)?;
         tracing::warn!(
             "the disk has no space left: using the {} MiB that were set aside",
-            BALLAST_BYTES >> 20
+            RESERVE_BYTES >> 20
         );
-    } else if !is_allocated && free >= DISK_FREE_MIN + 2 * BALLAST_BYTES {
-        ringfort_engine::preallocate(lock, 0, BALLAST_BYTES)?;
+    } else if !is_allocated && free >= DISK_FREE_MIN + 2 * RESERVE_BYTES {
+        ringfort_engine::preallocate(lock, 0, RESERVE_BYTES)?;
     }
     Ok(())
 }
