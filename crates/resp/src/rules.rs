@@ -192,7 +192,7 @@ rules! {
     9 => has_loading_databases,
     /// The record of an import's cut-over says what it has not checked.
     9 => records_cut_over_omissions,
-    /// The messages of scripts and transactions have stamps, by which they keep the order of the commits.
+    /// The messages of scripts and transactions have sequence numbers, by which they keep the order of the commits.
     9 => orders_messages,
     /// A script reports its flushes in front of its reply.
     9 => reports_flushes,

@@ -249,7 +249,7 @@ impl ClientCommand<'_> {
         self.args.is_batch
     }
 
-    /// What the session of an EXEC publishes after it, if it has asked for stamps.
+    /// What the session of an EXEC publishes after it, if it has asked for sequence numbers.
     pub fn publishes(&self) -> Option<Publishes> {
         (self.args.wants_report && self.spec.command == Command::Exec).then_some(if self.args.is_unordered {
             Publishes::Unordered

@@ -114,7 +114,7 @@ pub struct Hub {
     publications: publications::Publications,
     commit_order: order::CommitOrder,
     confirmations: confirmations::Confirmations,
-    received_stamps: late::ReceivedStamps,
+    received_sequence_numbers: late::ReceivedSequenceNumbers,
     deliveries: deliveries::Deliveries,
     bursts: bursts::Bursts,
     unconfirmed: unconfirmed::Unconfirmed,
@@ -154,7 +154,7 @@ impl Hub {
             publications: Default::default(),
             commit_order: Default::default(),
             confirmations: Default::default(),
-            received_stamps: Default::default(),
+            received_sequence_numbers: Default::default(),
             deliveries: Default::default(),
             bursts: Default::default(),
             unconfirmed: Default::default(),
@@ -225,8 +225,8 @@ impl Hub {
             self.take_ready(Sequence(sequence), number);
             return Ok(());
         }
-        if let HubEvent::Sealed { .. } | HubEvent::Stamped { .. } = event {
-            self.take_seal_or_stamps(link, &event, body);
+        if let HubEvent::Sealed { .. } | HubEvent::Sequenced { .. } = event {
+            self.take_seal_or_sequence_numbers(link, &event, body);
             return Ok(());
         }
         // Check the time first, so that a process that was suspended knows that this event may be old.
@@ -259,7 +259,7 @@ impl Hub {
                 if self.deliveries.is_new(partition, publisher, number) =>
             {
                 self.subscribed_names.record_message(ids, channel);
-                match self.received_stamps.is_late(publisher, number) {
+                match self.received_sequence_numbers.is_late(publisher, number) {
                     true => self.refuse_message(partition, ids, clients),
                     false => self.deliver(partition, ids, channel, payload, clients),
                 }

@@ -263,8 +263,9 @@ impl Session {
                     self.batch.require();
                 }
                 if multi.is_mixed && multi.spec().is_write {
-                    multi.publishes = Publishes::of_messages(multi.publications())
-                        .filter(|publishes| host.map().is_some_and(|map| publishes.is_stamped(map.rules())));
+                    multi.publishes = Publishes::of_messages(multi.publications()).filter(|publishes| {
+                        host.map().is_some_and(|map| publishes.is_sequenced(map.rules()))
+                    });
                 }
                 if multi.may_script_publish {
                     self.publishers.add(ticket, multi.slots());
@@ -397,7 +398,7 @@ impl Session {
                 }
             }
         }
-        self.answer_around(ticket, &out, &hub_ops, multi.stamper.clone());
+        self.answer_around(ticket, &out, &hub_ops, multi.sequence_counter.clone());
         self.hub_op_done();
         if self.connection.is_killed() {
             self.close();

@@ -198,14 +198,14 @@ messages! {
         32 Untrack { partition: u16, hash: u64 }
         /// Requests [`HubEvent::Vouched`]. `asked_us` is the current time on the hub's clock.
         33 Probe { partition: u16, leader_term: LeaderTerm, asked_us: u64 }
-        /// Precedes the `Publish` of a stamped message. `stamps` is empty if they are those of the hub's previous one in
+        /// Precedes the `Publish` of a sequenced message. `sequence_numbers` is empty if they are those of the hub's previous one in
         /// this leader term. `is_last` marks the last message of its run. This request and the next two are sent to the
         /// leader of the last partition.
-        50 Stamped { is_last: bool, stamps: &'a [u8] }
-        /// Requests [`HubEvent::Ready`] for each stamp of a run that the hub holds back.
-        51 Await { partition: u16, leader_term: LeaderTerm, stamps: &'a [u8] }
+        50 Sequenced { is_last: bool, sequence_numbers: &'a [u8] }
+        /// Requests [`HubEvent::Ready`] for each sequence number of a run that the hub holds back.
+        51 Await { partition: u16, leader_term: LeaderTerm, sequence_numbers: &'a [u8] }
         /// Tells a new leader the last run of each sequence that earlier leaders have acknowledged to this hub.
-        52 Delivered { partition: u16, leader_term: LeaderTerm, stamps: &'a [u8] }
+        52 Delivered { partition: u16, leader_term: LeaderTerm, sequence_numbers: &'a [u8] }
     }
 }
 
@@ -266,9 +266,9 @@ messages! {
         /// A split has sealed the partition. Unless that attempt is cancelled, the partition has sent its last message and its
         /// last keyspace event.
         40 Sealed { partition: u16, attempt: u64 }
-        /// Precedes the `Message` with this publisher and number. `stamps` is empty if they are those of the previous
+        /// Precedes the `Message` with this publisher and number. `sequence_numbers` is empty if they are those of the previous
         /// such event.
-        50 Stamped { partition: u16, publisher: u64, number: u64, stamps: &'a [u8] }
+        50 Sequenced { partition: u16, publisher: u64, number: u64, sequence_numbers: &'a [u8] }
         /// The run with this number need not wait any longer for the earlier runs of this sequence.
         51 Ready { sequence: u16, number: u64 }
     }
@@ -295,7 +295,7 @@ impl HubEvent<'_> {
             | Self::AfterGap { partition, .. }
             | Self::Lost { partition, .. }
             | Self::Sealed { partition, .. }
-            | Self::Stamped { partition, .. }
+            | Self::Sequenced { partition, .. }
             | Self::Flushed { partition } => Some(partition),
             Self::Synced { .. }
             | Self::Beat {}

@@ -53,8 +53,8 @@ pub mod read_index;
 pub mod request;
 pub mod script;
 pub mod secret;
+mod sequence_numbers;
 pub mod settings;
-mod stamps;
 pub mod transaction;
 pub mod usage;
 mod version;
@@ -68,7 +68,7 @@ pub use meta::{Apply, Down, Member, MetaAnswer, MetaChange, QuarantineReport};
 pub use put_back::{EXPIRING, KeyExpiry, put_key_expiry, take_key_expiry};
 pub use request::{Reply, Request, RequestKind, Status};
 pub use secret::PeerSecret;
-pub use stamps::{NEXT_STAMPS, Sequence, Stamp};
+pub use sequence_numbers::{NEXT_SEQUENCE_NUMBERS, Sequence, SequenceNumber};
 pub use version::Version;
 
 /// Number of a Raft group: 0 is the meta group, partition p is group p + 1.

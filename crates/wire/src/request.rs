@@ -396,7 +396,7 @@ impl<'a> CommandBody<'a> {
     }
 
     /// Marks an encoded script so that it reports the undeclared keys that it reads, or an encoded EXEC so that it gets a
-    /// stamp for the PUBLISH commands that its session keeps.
+    /// sequence number for the PUBLISH commands that its session keeps.
     pub fn mark_for_report(body: &mut [u8]) {
         if let Some(byte) = body.get_mut(ARGC_TOP_AT) {
             *byte |= WANTS_REPORT.to_le_bytes()[3];
@@ -409,14 +409,14 @@ impl<'a> CommandBody<'a> {
         self.argc & WANTS_REPORT != 0 && can_report(self.command)
     }
 
-    /// Marks an encoded EXEC that [asks for a stamp](Self::mark_for_report) as one with only SPUBLISH. Needs feature level 10.
+    /// Marks an encoded EXEC that [asks for a sequence number](Self::mark_for_report) as one with only SPUBLISH. Needs feature level 10.
     pub fn mark_unordered(body: &mut [u8]) {
         if let Some(byte) = body.get_mut(ARGC_TOP_AT) {
             *byte |= UNORDERED.to_le_bytes()[3];
         }
     }
 
-    /// What the session of an EXEC publishes after it, if it has asked for a stamp.
+    /// What the session of an EXEC publishes after it, if it has asked for a sequence number.
     #[inline]
     pub fn publishes(&self) -> Option<Publishes> {
         (self.wants_report() && self.command == Command::Exec as u16)

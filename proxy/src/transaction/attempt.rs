@@ -13,9 +13,9 @@
 
 mod execution;
 mod moment;
-mod stamps;
+mod sequence_numbers;
 
-pub(super) use stamps::{Publisher, Publishers};
+pub(super) use sequence_numbers::{Publisher, Publishers};
 
 use super::interactive::Execution;
 use super::plan::Plan;
@@ -84,8 +84,8 @@ enum Phase {
     HoldingFurther,
     /// Waits for any other request of an execution.
     Executing,
-    /// Reads the next [stamps] of its slots.
-    Stamping,
+    /// Reads the next [sequence numbers] of its slots.
+    Sequencing,
     Committing,
     Running,
     /// Asks whether the home still has the decision. A home that has restarted empty tells finishers "aborted", and a late
@@ -115,7 +115,7 @@ struct PartProgress {
     /// The number of the last `Hold`.
     number: u8,
     /// The array that the `Try` of a batch has answered, the whole answer to the last `Try` of an execution, or the
-    /// partition's next stamps.
+    /// partition's next sequence numbers.
     replies: Vec<u8>,
     /// The encoded writes for the `Run`.
     writes: Vec<u8>,
@@ -164,7 +164,7 @@ pub(super) struct Attempt {
     /// The log index at which the home has granted its hold.
     home_index: u64,
     moment: AttemptMoment,
-    /// The members that wait for stamps, each with its sequences.
+    /// The members that wait for sequence numbers, each with its sequences.
     publishers: Vec<(usize, Vec<Sequence>)>,
     replies_bytes: usize,
     writes_bytes: usize,
@@ -340,7 +340,7 @@ impl Attempt {
             Phase::HoldingFurther => self.hold_answered(i, answer),
             Phase::Trying => self.try_answered(i, answer, plan),
             Phase::Executing => self.keep_answer(i, bytes),
-            Phase::Stamping => self.stamps_answered(i, bytes),
+            Phase::Sequencing => self.sequence_numbers_answered(i, bytes),
             Phase::Committing | Phase::Running | Phase::Confirming => match answer {
                 Some(StepAnswer::Done) if self.phase == Phase::Running => Ok(State::Free),
                 Some(StepAnswer::Committed) => Ok(State::Free),
@@ -463,9 +463,9 @@ impl Attempt {
                 self.reply = reply;
                 self.parts.iter_mut().for_each(|part| part.replies = Vec::new());
                 // Commit even without writes: only that shows that no finisher has taken a hold away meanwhile.
-                self.stamp_and_commit(plan.strategy.publishers.clone(), environment, plan, out);
+                self.number_and_commit(plan.strategy.publishers.clone(), environment, plan, out);
             }
-            Phase::Stamping => self.commit_stamped(plan, out),
+            Phase::Sequencing => self.commit_sequenced(plan, out),
             // The home has run its own writes with the decision.
             Phase::Committing if self.parts.len() > 1 => {
                 self.begin_phase(Phase::Running, 1..self.parts.len(), plan, out)
@@ -506,7 +506,7 @@ impl Attempt {
         let part = &plan.parts[i];
         let with_unsharded = plan.needs.all_databases.then(|| [&part.slots[..], &[UNSHARDED_SLOT]].concat());
         let slots = with_unsharded.as_ref().unwrap_or(&part.slots);
-        // Two attempts with different keys of one slot would read the same stamp.
+        // Two attempts with different keys of one slot would read the same sequence number.
         let publishes = plan.exec_publishes().is_some() || !plan.strategy.publishers.is_empty();
         let names = if publishes { &[] } else { &part.names[..] };
         self.send_hold(i, may_wait, part.growth.max(plan.growth_min), slots, names, out);
@@ -546,9 +546,14 @@ impl Attempt {
         let (id, part, writes) = (self.id, &self.parts[i], Writes::new(&self.parts[i].writes));
         let mut send = |step: Step<'_>| out.send(id.number(), part.partition, &step);
         match self.phase {
-            Phase::Holding | Phase::HoldingFurther | Phase::Trying | Phase::Executing | Phase::Stamping => {
+            Phase::Holding | Phase::HoldingFurther | Phase::Trying | Phase::Executing | Phase::Sequencing => {
                 let (seed, exec) = (self.seed.wrapping_add(i as u64), &plan.exec_of(&plan.parts[i]));
-                send(Step::Try { id, seed, options: self.moment.stamp(TryOptions::default()), exec });
+                send(Step::Try {
+                    id,
+                    seed,
+                    options: self.moment.sequence_number(TryOptions::default()),
+                    exec,
+                });
             }
             Phase::Committing => {
                 let mut decision = Vec::with_capacity(self.writes_bytes + 8 * self.parts.len());

@@ -131,7 +131,7 @@ impl Coordinator {
                 if rest.is_empty() {
                     break;
                 }
-                let own = transaction.plan.stamped(answered, member.take_reply(&mut rest));
+                let own = transaction.plan.sequenced(answered, member.take_reply(&mut rest));
                 self.output.replies.push((member.client, member.ticket, own));
                 answered += 1;
             }
@@ -139,7 +139,7 @@ impl Coordinator {
             self.output.replies.push((
                 transaction.client,
                 transaction.ticket,
-                transaction.plan.stamped(0, reply),
+                transaction.plan.sequenced(0, reply),
             ));
             answered = 1;
         }

@@ -79,8 +79,8 @@ pub(super) struct Plan {
     pub(super) needs: Needs,
     /// Whether the transaction stores the place of an import.
     has_import_place: bool,
-    /// The encoded stamps that the last attempt has committed, by the position of their member.
-    pub(super) stamps: BTreeMap<usize, Vec<u8>>,
+    /// The encoded sequence numbers that the last attempt has committed, by the position of their member.
+    pub(super) sequence_numbers: BTreeMap<usize, Vec<u8>>,
 }
 
 /// What one partition does for a transaction.
@@ -126,7 +126,7 @@ impl Plan {
             met_slots: Vec::new(),
             needs: Needs::default(),
             has_import_place: false,
-            stamps: BTreeMap::new(),
+            sequence_numbers: BTreeMap::new(),
         };
         let has_scripts = if plan.is_interactive {
             plan.met_slots.extend(key_slots(command));
@@ -207,7 +207,7 @@ impl Plan {
         !self.strategy.members.is_empty()
     }
 
-    /// What the session publishes afterwards, if the transaction is one client's EXEC that needs stamps for that.
+    /// What the session publishes afterwards, if the transaction is one client's EXEC that needs sequence numbers for that.
     pub(super) fn exec_publishes(&self) -> Option<reports::Publishes> {
         self.command.command().publishes()
     }
@@ -221,10 +221,10 @@ impl Plan {
         slots.map(|slot| Sequence(slot.0)).chain(unsharded).collect()
     }
 
-    /// Adds a member's stamps to its reply, if it has any.
-    pub(super) fn stamped(&self, member: usize, mut reply: Vec<u8>) -> Vec<u8> {
-        if let Some(stamps) = self.stamps.get(&member) {
-            reports::add_stamps(&mut reply, stamps);
+    /// Adds a member's sequence numbers to its reply, if it has any.
+    pub(super) fn sequenced(&self, member: usize, mut reply: Vec<u8>) -> Vec<u8> {
+        if let Some(sequence_numbers) = self.sequence_numbers.get(&member) {
+            reports::add_sequence_numbers(&mut reply, sequence_numbers);
         }
         reply
     }

@@ -24,7 +24,7 @@ use ringfort_session::{Host as _, Mode, Session};
 use ringfort_testing::slot_of;
 use ringfort_wire::distributed::{Write, WriteSource, Writes};
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::{NEXT_STAMPS, Sequence, Stamp};
+use ringfort_wire::{NEXT_SEQUENCE_NUMBERS, Sequence, SequenceNumber};
 
 const PARTITIONS: u16 = 16;
 const DEADLINE_US: u64 = 5_000_000;
@@ -58,8 +58,8 @@ fn with_keys(word: &str) -> String {
 }
 
 fn describe(PartitionId(p): PartitionId, step: &[u8]) -> String {
-    if CommandBody::decode(step).unwrap().command == Command::NextStamps as u16 {
-        return format!("NextStamps {p}");
+    if CommandBody::decode(step).unwrap().command == Command::NextSequenceNumbers as u16 {
+        return format!("NextSequenceNumbers {p}");
     }
     match Step::decode(step).unwrap() {
         Step::Hold { number, may_wait: true, .. } | Step::HoldKeys { number, may_wait: true, .. } => {
@@ -186,12 +186,12 @@ impl Bench {
         self.answer(Command::Try, partition, tried)
     }
 
-    /// Answers a `NextStamps` with the number 5 for each sequence, and returns the output.
-    fn stamp(&mut self, partition: u16) -> String {
-        let (origin, read) = self.unanswered.remove(self.newest(Command::NextStamps, partition));
-        let mut answer = vec![NEXT_STAMPS];
+    /// Answers a `NextSequenceNumbers` with the number 5 for each sequence, and returns the output.
+    fn sequence_number(&mut self, partition: u16) -> String {
+        let (origin, read) = self.unanswered.remove(self.newest(Command::NextSequenceNumbers, partition));
+        let mut answer = vec![NEXT_SEQUENCE_NUMBERS];
         for sequence in CommandBody::decode(&read).unwrap().first_arg().unwrap().as_chunks::<2>().0 {
-            Stamp { sequence: Sequence(u16::from_le_bytes(*sequence)), previous: 4, number: 5 }
+            SequenceNumber { sequence: Sequence(u16::from_le_bytes(*sequence)), previous: 4, number: 5 }
                 .encode(&mut answer);
         }
         self.coordinator.answer(origin, Some(&answer), self.now_us);

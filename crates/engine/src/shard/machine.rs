@@ -20,10 +20,10 @@ mod prefetch;
 mod put_back;
 mod read;
 pub(crate) mod script;
+mod sequence_numbers;
 mod sessions;
 mod snapshot;
 mod split;
-mod stamps;
 #[cfg(test)]
 mod testing;
 mod transaction;
@@ -57,9 +57,9 @@ use ringfort_wire::feed::History;
 use ringfort_wire::frame::WireError;
 use ringfort_wire::request::{Args, CommandBody, Status};
 use script::{Invocation, Scripts};
+use sequence_numbers::LastNumbers;
 use sessions::{KeptReply, OK, Purpose, Seq, Sessions};
 use split::SplitState;
-use stamps::LastNumbers;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -700,7 +700,7 @@ impl PartitionMachine {
                         if reply.is_empty() {
                             return Outcome::Deferred;
                         }
-                        self.stamp(reply);
+                        self.sequence_number(reply);
                     }
                     None => writer.error(LEVEL_TOO_LOW),
                 }
@@ -740,8 +740,8 @@ impl PartitionMachine {
                 let growth = self.growth_limit(op.session != 0);
                 self.apply_script(invocation, seed, growth, steps, writer)
             }
-            Command::ConfirmStamps => {
-                self.confirm_stamps(args, writer);
+            Command::ConfirmSequenceNumbers => {
+                self.confirm_sequence_numbers(args, writer);
                 None
             }
             _ if command.is_about_scripts() => {

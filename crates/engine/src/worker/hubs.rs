@@ -55,7 +55,7 @@ struct AttachedHub {
     is_foreign: bool,
     subscriptions: BTreeMap<u64, (Topic, Rc<[u8]>)>,
     name_bytes: usize,
-    stamps: order::LinkStamps,
+    sequence_numbers: order::LinkSequenceNumbers,
 }
 
 /// Encoded hub events for a worker of this node.
@@ -180,7 +180,8 @@ impl HubService {
         request: &HubRequest<'_>,
         ports: &mut PortTable,
     ) -> Result<(), WireError> {
-        if let HubRequest::Stamped { .. } | HubRequest::Await { .. } | HubRequest::Delivered { .. } = request
+        if let HubRequest::Sequenced { .. } | HubRequest::Await { .. } | HubRequest::Delivered { .. } =
+            request
         {
             self.take_order_request(route, request);
             return Ok(());
@@ -221,7 +222,7 @@ impl HubService {
                 self.handle_blocking_request(hub_key, request, ports.now_us)?
             }
             HubRequest::Attach { .. }
-            | HubRequest::Stamped { .. }
+            | HubRequest::Sequenced { .. }
             | HubRequest::Await { .. }
             | HubRequest::Delivered { .. } => {}
         }
@@ -252,7 +253,7 @@ impl HubService {
             is_foreign,
             subscriptions: BTreeMap::new(),
             name_bytes: 0,
-            stamps: order::LinkStamps::default(),
+            sequence_numbers: order::LinkSequenceNumbers::default(),
         };
         self.hubs.by_route.insert(route, self.hubs.attached.insert(attached));
     }

@@ -79,7 +79,7 @@ impl EffectRule {
             XGroup => Self::StreamGroup,
             Exec | Eval | EvalSha | FCall | PutBack | Commit | Run | ExpireDue | Hold | Release | Resolve
             | Forget | Renew | LockAcquire | LockRenew | LockRelease | ScriptKeep | ScriptFlush | ScriptBudget
-            | ScriptTime | UseStamps | ConfirmStamps | FunctionKeep | Follow | Seal | Unseal | ImportPlace => Self::Nothing,
+            | ScriptTime | UseSequenceNumbers | ConfirmSequenceNumbers | FunctionKeep | Follow | Seal | Unseal | ImportPlace => Self::Nothing,
             Get | Exists | MGet | Ttl | PTtl | DbSize | GetRange | SubStr | StrLen | Lcs | Touch | Type
             | ExpireTime | PExpireTime | Object | Memory | Scan | Keys | RandomKey | SlotCount | SlotKeys
             | HGet | HMGet | HGetAll | HKeys | HVals | HLen | HStrLen | HExists | HRandField | HScan | SCard
@@ -90,7 +90,7 @@ impl EffectRule {
             | BitFieldRo | BitPos | GetBit | PfCount | GeoDist | GeoHash | GeoPos | GeoRadiusRo
             | GeoRadiusByMemberRo | GeoSearch | XInfo | XLen | XPending | XRange | XRead | XRevRange | EvalRo
             | EvalShaRo | FCallRo | HExpireTime | HPExpireTime | HPTtl | HTtl | Digest | ScriptCount
-            | ScriptBody | NextStamps | Unchanged | ScriptKill | FunctionStats | Try | KeepAlive | Announce | Export | WithCopiedKeys
+            | ScriptBody | NextSequenceNumbers | Unchanged | ScriptKill | FunctionStats | Try | KeepAlive | Announce | Export | WithCopiedKeys
             | LockInfo | LockFence | SortElements | Ping | Echo | Hello | Client | Command | Info | Cluster
             | Config | Select | Quit | Reset | ReadOnly | ReadWrite | Ringfort | Auth | Time | Lolwut
             | SlowLog | Monitor | Wait | Asking | Latency | Role | Acl | LastSave | WaitAof | Multi | Discard

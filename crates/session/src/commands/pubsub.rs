@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Approximate memory overhead of a queued message, bytes.
 const MESSAGE_BYTES: usize = 128;
-/// How many times its encoded size a stamp takes while its run waits.
-const STAMP_OVERHEAD: usize = 4;
+/// How many times its encoded size a sequence number takes while its run waits.
+const SEQUENCE_NUMBER_OVERHEAD: usize = 4;
 
 /// A message to publish.
 #[derive(Debug)]
@@ -22,16 +22,16 @@ pub(crate) struct Message {
     pub(crate) topic: Topic,
     channel_len: usize,
     bytes: Vec<u8>,
-    /// `None` unless the message is a PUBLISH of a script or a transaction that has stamps.
-    pub(crate) stamped: Option<Stamped>,
-    /// The script or transaction that has published the message, if that has stamps.
+    /// `None` unless the message is a PUBLISH of a script or a transaction that has sequence numbers.
+    pub(crate) sequenced: Option<Sequenced>,
+    /// The script or transaction that has published the message, if that has sequence numbers.
     pub(crate) run: Option<Arc<Run>>,
 }
 
-/// A run with stamps, which its partitions count as lost unless the hub confirms it.
+/// A run with sequence numbers, which its partitions count as lost unless the hub confirms it.
 #[derive(Debug)]
 pub(crate) struct Run {
-    pub(crate) stamps: Arc<[u8]>,
+    pub(crate) sequence_numbers: Arc<[u8]>,
     unpublished: AtomicUsize,
 }
 
@@ -42,37 +42,38 @@ impl Run {
     }
 }
 
-/// The encoded stamps of a message's run, and its place among that run's messages.
+/// The encoded sequence numbers of a message's run, and its place among that run's messages.
 #[derive(Debug)]
-pub(crate) struct Stamped {
-    pub(crate) stamps: Arc<[u8]>,
+pub(crate) struct Sequenced {
+    pub(crate) sequence_numbers: Arc<[u8]>,
     pub(crate) is_first: bool,
     pub(crate) is_last: bool,
 }
 
-/// Gives the stamps of one run to each of its messages: first those of its scripts, then those queued in MULTI.
+/// Gives the sequence numbers of one run to each of its messages: first those of its scripts, then those queued in MULTI.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Stamper {
+pub(crate) struct SequenceCounter {
     run: Option<Arc<Run>>,
-    /// The number of the run's messages that keep the order of commits, and how many of them are stamped.
+    /// The number of the run's messages that keep the order of commits, and how many of them are sequenced.
     ordered: usize,
-    stamped: usize,
+    sequenced: usize,
 }
 
-impl Stamper {
+impl SequenceCounter {
     /// `are_shard` says for each message of the run whether it goes to a shard channel.
-    pub(crate) fn new(stamps: &[u8], are_shard: &[bool]) -> Self {
-        let run = Run { stamps: stamps.into(), unpublished: are_shard.len().into() };
+    pub(crate) fn new(sequence_numbers: &[u8], are_shard: &[bool]) -> Self {
+        let run = Run { sequence_numbers: sequence_numbers.into(), unpublished: are_shard.len().into() };
         let ordered = are_shard.iter().filter(|is_shard| !**is_shard).count();
-        Self { run: Some(Arc::new(run)), ordered, stamped: 0 }
+        Self { run: Some(Arc::new(run)), ordered, sequenced: 0 }
     }
 
-    pub(crate) fn stamp(&mut self, message: &mut Message) {
+    pub(crate) fn sequence_number(&mut self, message: &mut Message) {
         message.run.clone_from(&self.run);
         if let Some(run) = self.run.as_ref().filter(|_| message.topic == Topic::Channel) {
-            self.stamped += 1;
-            let (is_first, is_last) = (self.stamped == 1, self.stamped == self.ordered);
-            message.stamped = Some(Stamped { stamps: Arc::clone(&run.stamps), is_first, is_last });
+            self.sequenced += 1;
+            let (is_first, is_last) = (self.sequenced == 1, self.sequenced == self.ordered);
+            message.sequenced =
+                Some(Sequenced { sequence_numbers: Arc::clone(&run.sequence_numbers), is_first, is_last });
         }
     }
 }
@@ -84,7 +85,7 @@ impl Message {
             topic,
             channel_len: channel.len(),
             bytes: [channel, payload].concat(),
-            stamped: None,
+            sequenced: None,
             run: None,
         }
     }
@@ -98,8 +99,10 @@ impl Message {
     }
 
     pub(crate) fn held_bytes(&self) -> usize {
-        let first = self.stamped.as_ref().filter(|stamped| stamped.is_first);
-        MESSAGE_BYTES + self.bytes.len() + first.map_or(0, |first| STAMP_OVERHEAD * first.stamps.len())
+        let first = self.sequenced.as_ref().filter(|sequenced| sequenced.is_first);
+        MESSAGE_BYTES
+            + self.bytes.len()
+            + first.map_or(0, |first| SEQUENCE_NUMBER_OVERHEAD * first.sequence_numbers.len())
     }
 }
 

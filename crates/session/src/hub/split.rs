@@ -131,11 +131,11 @@ impl Hub {
         splits == self.split.splits
     }
 
-    pub(super) fn take_seal_or_stamps(&mut self, link: LinkId, event: &HubEvent<'_>, body: &[u8]) {
+    pub(super) fn take_seal_or_sequence_numbers(&mut self, link: LinkId, event: &HubEvent<'_>, body: &[u8]) {
         match *event {
             _ if self.split.early.contains_key(&link) => self.buffer_event(link, body),
             HubEvent::Sealed { partition, attempt } => self.record_seal(link, partition, attempt),
-            _ => self.route_stamped(link, event),
+            _ => self.route_sequenced(link, event),
         }
     }
 

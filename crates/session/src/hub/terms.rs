@@ -135,12 +135,12 @@ impl Hub {
         self.advance(partition, clients);
     }
 
-    /// Like [`Hub::route_event`], for the stamps that precede a message.
-    pub(super) fn route_stamped(&mut self, link: LinkId, event: &HubEvent<'_>) {
-        let HubEvent::Stamped { partition, publisher, number, stamps } = *event else { return };
+    /// Like [`Hub::route_event`], for the sequence numbers that precede a message.
+    pub(super) fn route_sequenced(&mut self, link: LinkId, event: &HubEvent<'_>) {
+        let HubEvent::Sequenced { partition, publisher, number, sequence_numbers } = *event else { return };
         let Some(feeds) = self.term_feeds.get_mut(usize::from(partition)) else { return };
         if feeds.followed.as_ref().is_some_and(|feed| feed.is_on(link)) {
-            self.received_stamps.record(publisher, number, stamps);
+            self.received_sequence_numbers.record(publisher, number, sequence_numbers);
         } else if let Some(feed) = feeds.waiting.iter_mut().find(|feed| feed.is_on(link)) {
             event.encode(&mut feed.events);
         }
@@ -251,8 +251,8 @@ impl Hub {
             let mut rest = &events[..];
             while let Ok(Some(frame)) = frame::next(rest, Channel::Requests) {
                 match HubEvent::decode(frame.body) {
-                    Ok(HubEvent::Stamped { publisher, number, stamps, .. }) => {
-                        self.received_stamps.record(publisher, number, stamps);
+                    Ok(HubEvent::Sequenced { publisher, number, sequence_numbers, .. }) => {
+                        self.received_sequence_numbers.record(publisher, number, sequence_numbers);
                     }
                     Ok(event) => self.apply_event(&event, clients),
                     Err(_) => {}

@@ -2,7 +2,7 @@
 
 use super::evaluated::Evaluated;
 use super::watched::Watched;
-use crate::commands::pubsub::{Stamper, is_publication};
+use crate::commands::pubsub::{SequenceCounter, is_publication};
 use crate::dispatch::cross_slot;
 use crate::dispatch::distributed::can_distribute;
 use crate::replies::is_set_with_get;
@@ -73,10 +73,10 @@ pub(crate) struct Transaction {
     pub(crate) is_mixed: bool,
     /// Whether a reply may contain stored data, and so be large.
     pub(crate) returns_data: bool,
-    /// The queued PUBLISH and SPUBLISH commands, if EXEC asks for stamps for them.
+    /// The queued PUBLISH and SPUBLISH commands, if EXEC asks for sequence numbers for them.
     pub(crate) publishes: Option<Publishes>,
-    /// The stamps for those commands, once the reply has brought them.
-    pub(crate) stamper: Stamper,
+    /// The sequence numbers for those commands, once the reply has brought them.
+    pub(crate) sequence_counter: SequenceCounter,
     /// Whether a queued script may publish.
     pub(crate) may_script_publish: bool,
     /// Whether an FCALL is queued.

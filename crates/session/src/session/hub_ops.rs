@@ -4,7 +4,7 @@
 //! announce `k` before it is written. Publications do not wait for each other. After any other hub operation, nothing
 //! is decoded until it is answered.
 
-use crate::commands::pubsub::{self, Message, Query, Stamper};
+use crate::commands::pubsub::{self, Message, Query, SequenceCounter};
 use crate::multi::transaction::Transaction;
 use crate::replies::CommandInfo;
 use crate::session::{Due, Pending};
@@ -125,7 +125,7 @@ impl Session {
         exec: Ticket,
         reply: &[u8],
         hub_ops: &[(usize, &'static CommandSpec, &[u8])],
-        mut stamper: Stamper,
+        mut sequence_counter: SequenceCounter,
     ) {
         let is_silent = self.replies.asked(exec).is_none_or(|asked| asked.is_silent);
         let end_before = |i: usize| hub_ops.get(i).map_or(reply.len(), |(offset, ..)| *offset);
@@ -139,7 +139,7 @@ impl Session {
             let ticket = self.replies.expect_one(CommandInfo { is_silent: is_dropped, ..asked });
             let mut hub_op = pubsub::hub_op(spec, args);
             if let HubOp::Publish(message) = &mut hub_op {
-                stamper.stamp(message);
+                sequence_counter.sequence_number(message);
             }
             self.add_hub_op(ticket, hub_op);
             self.hold_pushes(ticket);

@@ -2,24 +2,24 @@
 //!
 //! | kind | first field | second field |
 //! | --- | --- | --- |
-//! | 5 | the [`Sequence`] in which the partition must stamp the run once it has ended (2) | empty, or 1 if the session has further messages |
-//! | 6 | the run's stamps | empty |
+//! | 5 | the [`Sequence`] in which the partition must sequence number the run once it has ended (2) | empty, or 1 if the session has further messages |
+//! | 6 | the run's sequence numbers | empty |
 //! | 7 | the slot (2) of an undeclared key that a script has read; empty if there were too many to list | the key |
 //! | 8 | the command (2) and the database (1) of a flush or a swap that a script has called | the time of the run, ms (8) |
 
 use super::{entries, publications, split, wrap};
 use crate::frame::put_bytes;
 use crate::hub::channel_class;
-use crate::stamps::Sequence;
+use crate::sequence_numbers::Sequence;
 use ringfort_resp::{Command, Rules};
 use ringfort_ring::Slot;
 
 const SEQUENCE: u8 = 5;
-const STAMPS: u8 = 6;
+const SEQUENCE_NUMBERS: u8 = 6;
 const READ: u8 = 7;
 const FLUSH: u8 = 8;
 
-/// What a run publishes, which decides the stamps that it needs.
+/// What a run publishes, which decides the sequence numbers that it needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Publishes {
     /// At least one message of PUBLISH, which waits for those of earlier commits.
@@ -45,8 +45,8 @@ impl Publishes {
         if self == other { self } else { Self::Ordered }
     }
 
-    /// Whether such a run gets stamps.
-    pub fn is_stamped(self, rules: Rules) -> bool {
+    /// Whether such a run gets sequence numbers.
+    pub fn is_sequenced(self, rules: Rules) -> bool {
         if self == Self::Ordered { rules.orders_messages() } else { rules.keeps_unconfirmed_runs() }
     }
 
@@ -56,12 +56,12 @@ impl Publishes {
     }
 }
 
-/// Asks the partition to stamp the run. `has_more` says that the run has messages which are not in the list.
+/// Asks the partition to sequence number the run. `has_more` says that the run has messages which are not in the list.
 pub fn put_sequence(list: &mut Vec<u8>, sequence: Sequence, has_more: bool) {
     put(list, SEQUENCE, &sequence.0.to_le_bytes(), if has_more { &[1] } else { &[] });
 }
 
-/// The sequence in which the partition must stamp the run, if any. An EXEC and each of its scripts may ask for one.
+/// The sequence in which the partition must sequence number the run, if any. An EXEC and each of its scripts may ask for one.
 pub fn sequence(list: &[u8]) -> Option<Sequence> {
     let asked = entries(list).filter(|(kind, ..)| *kind == SEQUENCE);
     let sequences =
@@ -77,18 +77,18 @@ pub fn channel_classes(list: &[u8]) -> u64 {
     publications(list).fold(0, |classes, (_, channel, _)| classes | 1 << channel_class(channel))
 }
 
-/// Adds encoded stamps to the list in front of a reply, which need not have one yet.
-pub fn add_stamps(reply: &mut Vec<u8>, stamps: &[u8]) {
+/// Adds encoded sequence numbers to the list in front of a reply, which need not have one yet.
+pub fn add_sequence_numbers(reply: &mut Vec<u8>, sequence_numbers: &[u8]) {
     let (list, proper) = split(reply).unwrap_or((&[], reply));
     let mut list = list.to_vec();
     reply.drain(..reply.len() - proper.len());
-    put(&mut list, STAMPS, stamps, &[]);
+    put(&mut list, SEQUENCE_NUMBERS, sequence_numbers, &[]);
     wrap(&list, reply, 0);
 }
 
-/// The encoded stamps of the run, if it has any.
-pub fn stamps(list: &[u8]) -> Option<&[u8]> {
-    find(list, STAMPS).filter(|stamps| !stamps.is_empty())
+/// The encoded sequence numbers of the run, if it has any.
+pub fn sequence_numbers(list: &[u8]) -> Option<&[u8]> {
+    find(list, SEQUENCE_NUMBERS).filter(|sequence_numbers| !sequence_numbers.is_empty())
 }
 
 /// Reports a key that a script has read, or with `None` that it may have read any key.

@@ -17,7 +17,9 @@ use ringfort_session::link::LinkId;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::hub::{HubEvent, HubRequest};
 use ringfort_wire::leads::LeaderTerm;
-use ringfort_wire::{ClusterMap, FrameKind, Reply, Request, RequestKind, Stamp, Status, carried, frame};
+use ringfort_wire::{
+    ClusterMap, FrameKind, Reply, Request, RequestKind, SequenceNumber, Status, carried, frame,
+};
 use std::sync::Arc;
 
 /// The partition of the slot of `c`.
@@ -126,7 +128,7 @@ impl Bench {
         self.unread[node].extract_if(.., |(of, _)| *of == kind).map(|(_, body)| body).collect()
     }
 
-    /// Reads a node's hub requests and answers each `Sync`. Returns the publications and stamps among them.
+    /// Reads a node's hub requests and answers each `Sync`. Returns the publications and sequence numbers among them.
     fn serve(&mut self, node: usize) -> Vec<String> {
         let mut seen = Vec::new();
         for body in self.take(node, FrameKind::HubRequest) {
@@ -135,11 +137,17 @@ impl Bench {
                 HubRequest::Publish { number, payload, .. } => {
                     seen.push(format!("{number} {}", payload.escape_ascii()))
                 }
-                HubRequest::Await { stamps, .. } => {
-                    seen.extend(Stamp::decode_all(stamps).map(|stamp| format!("await {}", stamp.number)));
+                HubRequest::Await { sequence_numbers, .. } => {
+                    seen.extend(
+                        SequenceNumber::decode_all(sequence_numbers)
+                            .map(|sequence_number| format!("await {}", sequence_number.number)),
+                    );
                 }
-                HubRequest::Delivered { stamps, .. } => {
-                    seen.extend(Stamp::decode_all(stamps).map(|stamp| format!("delivered {}", stamp.number)));
+                HubRequest::Delivered { sequence_numbers, .. } => {
+                    seen.extend(
+                        SequenceNumber::decode_all(sequence_numbers)
+                            .map(|sequence_number| format!("delivered {}", sequence_number.number)),
+                    );
                 }
                 _ => {}
             }

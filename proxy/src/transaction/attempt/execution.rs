@@ -70,7 +70,7 @@ impl Attempt {
                     self.unanswered += 1;
                     self.requested.push(i);
                     let seed = self.seed.wrapping_add(u64::from(options.number) << 16 | i as u64);
-                    let options = self.moment.stamp(options);
+                    let options = self.moment.sequence_number(options);
                     out.send(attempt, partition, &Step::Try { id, seed, options, exec: &exec });
                 }
             }
@@ -148,7 +148,7 @@ impl Attempt {
         }
         self.reply = outcome.reply;
         // An execution without writes commits too: only that shows that it has read under holds that all still existed.
-        self.stamp_and_commit(outcome.publishers, environment, plan, out);
+        self.number_and_commit(outcome.publishers, environment, plan, out);
         None
     }
 }

@@ -28,7 +28,7 @@ impl AttemptMoment {
     }
 
     /// Adds the moment to the options of a `Try`.
-    pub(super) fn stamp(&self, options: TryOptions) -> TryOptions {
+    pub(super) fn sequence_number(&self, options: TryOptions) -> TryOptions {
         with_moment(options, self.at_ms)
     }
 

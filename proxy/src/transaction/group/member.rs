@@ -39,7 +39,7 @@ pub(super) struct Member {
     is_exec: bool,
     /// Whether the transaction is only a part of a pipeline.
     pub(super) is_batch: bool,
-    /// What the session of an EXEC publishes afterwards, if that needs stamps.
+    /// What the session of an EXEC publishes afterwards, if that needs sequence numbers.
     pub(super) publishes: Option<Publishes>,
     /// `None` once the transaction has begun by itself.
     command: Option<OwnedCommand>,

@@ -86,7 +86,7 @@ pub(super) async fn execute(context: &mut Context, exec: &ClientCommand<'_>) -> 
             && let Some(commands) = context.strategy.members.get(members)
         {
             if members != 0 && context.shared.clients.now_us() >= context.started_us + GROUP_US {
-                // A stamp for a member that has not begun would be awaited in vain.
+                // A sequence number for a member that has not begun would be awaited in vain.
                 context.strategy.publishers.retain(|member, _| *member < members);
                 break;
             }

@@ -134,8 +134,8 @@ fn scripts_with_different_keys_share_round_trips_and_keep_their_messages() {
         "EVAL \"return redis.call('incr', KEYS[1])\" 2 @1a @2a",
         "EVAL \"redis.call('publish', 'news', 1) return redis.call('incr', KEYS[1])\" 2 @1b @2b",
     ]);
-    assert_eq!(bench.tried(1, "*2 :5 :6", &[0]), "NextStamps 1");
-    assert_eq!(bench.stamp(1), "Commit 1");
+    assert_eq!(bench.tried(1, "*2 :5 :6", &[0]), "NextSequenceNumbers 1");
+    assert_eq!(bench.sequence_number(1), "Commit 1");
     let replies = bench.commit();
     assert!(replies.starts_with(":5, P") && replies.contains("news") && replies.ends_with(":6"), "{replies}");
 }

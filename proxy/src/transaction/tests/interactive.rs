@@ -275,8 +275,8 @@ fn only_a_count_that_is_used_is_asked_for() {
         Bench::running("redis.call('publish', 'a', 1) return redis.call('publish', 'b', 2) + 1", "");
     assert_eq!(output, "Question Publish b");
     bench.coordinator.answer_question(1, b":2\r\n", 0);
-    assert_eq!(bench.output(), "NextStamps 3");
-    assert_eq!(bench.stamp(3), "Commit 3");
+    assert_eq!(bench.output(), "NextSequenceNumbers 3");
+    assert_eq!(bench.sequence_number(3), "Commit 3");
     assert!(bench.answer(Command::Commit, 3, Committed).ends_with(":3"));
 }
 

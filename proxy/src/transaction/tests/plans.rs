@@ -155,13 +155,13 @@ fn what_scripts_publish_and_show_keeps_the_order_of_the_commands() {
     }
     let mut expected = [&b"*3\r\n"[..], &a.1, &b.1, &c.1].concat();
     carried::wrap(&[a.0, b.0, c.0].concat(), &mut expected, 0);
-    let mut stamps = Vec::new();
+    let mut sequence_numbers = Vec::new();
     for p in [1, 2] {
-        bench.stamp(p);
+        bench.sequence_number(p);
         let sequence = Sequence(slot_of(key(p, 'a').as_bytes()).0);
-        Stamp { sequence, previous: 4, number: 5 }.encode(&mut stamps);
+        SequenceNumber { sequence, previous: 4, number: 5 }.encode(&mut sequence_numbers);
     }
-    reports::add_stamps(&mut expected, &stamps);
+    reports::add_sequence_numbers(&mut expected, &sequence_numbers);
     assert_eq!(commit(&mut bench), String::from_utf8_lossy(&expected).replace("\r\n", " "));
 }
 

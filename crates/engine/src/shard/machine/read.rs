@@ -94,8 +94,8 @@ impl PartitionMachine {
                 self.read_unchanged(args.get(1).copied().unwrap_or_default(), &context, reply, &mut expired);
                 (None, None)
             }
-            Command::NextStamps => {
-                self.read_next_stamps(body.first_arg().unwrap_or_default(), reply.buffer());
+            Command::NextSequenceNumbers => {
+                self.read_next_sequence_numbers(body.first_arg().unwrap_or_default(), reply.buffer());
                 (None, None)
             }
             _ if command.is_script() => {

@@ -51,10 +51,10 @@ impl PartitionMachine {
         }
         if let Some(publishes) = body
             .publishes()
-            .filter(|publishes| *publishes == Publishes::Ordered || publishes.is_stamped(self.rules))
+            .filter(|publishes| *publishes == Publishes::Ordered || publishes.is_sequenced(self.rules))
             && let Some(sequence) = self.sequence_of(args[1])
         {
-            run.ask_for_stamp(publishes.sequence(sequence), self.rules);
+            run.ask_for_sequence_number(publishes.sequence(sequence), self.rules);
         }
         self.begin_run();
         match run.run_first_slices(&mut Keyspace::Logged(&mut self.store), args[1], reply) {
@@ -70,7 +70,7 @@ impl PartitionMachine {
         }
     }
 
-    /// The sequence in which an EXEC with these commands is stamped.
+    /// The sequence in which an EXEC with these commands is sequenced.
     #[cold]
     fn sequence_of(&self, commands: &[u8]) -> Option<Sequence> {
         let first = CommandBody::decode(Commands(commands).next()?).ok()?;

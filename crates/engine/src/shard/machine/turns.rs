@@ -189,7 +189,7 @@ impl PartitionMachine {
             }
         }
         let Some(mut reply) = self.resume(task) else { return Ok(false) };
-        self.stamp(&mut reply);
+        self.sequence_number(&mut reply);
         self.name_full_node(&mut reply);
         match running.take() {
             Some((_, Runner::Op { .. })) if reply.is_empty() => {

@@ -6,10 +6,10 @@
 //! # Invariants
 //! - A run that was never confirmed stays in `runs`, or has raised the times of its classes in `forgotten`.
 
-use super::stamps::time_us;
+use super::sequence_numbers::time_us;
 use ringfort_wire::frame::{Reader, WireError};
 use ringfort_wire::hub::CHANNEL_CLASSES;
-use ringfort_wire::{Sequence, Stamp};
+use ringfort_wire::{Sequence, SequenceNumber};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
@@ -59,18 +59,18 @@ pub(super) struct UnconfirmedRuns {
 }
 
 impl UnconfirmedRuns {
-    pub(super) fn add(&mut self, stamp: Stamp, classes: u64, index: u64) {
+    pub(super) fn add(&mut self, sequence_number: SequenceNumber, classes: u64, index: u64) {
         while let Some((&(number, _), oldest)) = self.runs.first_key_value()
-            && (self.runs.len() >= RUNS_MAX || time_us(number) + KEPT_US <= time_us(stamp.number))
+            && (self.runs.len() >= RUNS_MAX || time_us(number) + KEPT_US <= time_us(sequence_number.number))
         {
             self.forgotten.add(number, oldest.classes);
             self.runs.pop_first();
         }
-        self.runs.insert((stamp.number, stamp.sequence), Run { index, classes });
+        self.runs.insert((sequence_number.number, sequence_number.sequence), Run { index, classes });
     }
 
-    pub(super) fn confirm(&mut self, stamp: Stamp) {
-        self.runs.remove(&(stamp.number, stamp.sequence));
+    pub(super) fn confirm(&mut self, sequence_number: SequenceNumber) {
+        self.runs.remove(&(sequence_number.number, sequence_number.sequence));
     }
 
     pub(super) fn has(&self, sequence: Sequence, number: u64) -> bool {
@@ -92,7 +92,10 @@ impl UnconfirmedRuns {
     /// The part that a child with these slots inherits.
     pub(super) fn within(&self, slots: RangeInclusive<u16>) -> Self {
         let own = self.runs.iter().filter(|((_, sequence), _)| slots.contains(&sequence.slot().0));
-        Self { runs: own.map(|(stamp, run)| (*stamp, *run)).collect(), forgotten: self.forgotten.clone() }
+        Self {
+            runs: own.map(|(sequence_number, run)| (*sequence_number, *run)).collect(),
+            forgotten: self.forgotten.clone(),
+        }
     }
 
     /// Appends the count of runs (4 bytes), and each run's number (8), sequence (2), index (8) and classes (8). Then follow the
@@ -125,8 +128,8 @@ impl UnconfirmedRuns {
 mod tests {
     use super::*;
 
-    fn stamp(slot: u16, number: u64) -> Stamp {
-        Stamp { sequence: Sequence(slot), previous: 0, number }
+    fn sequence_number(slot: u16, number: u64) -> SequenceNumber {
+        SequenceNumber { sequence: Sequence(slot), previous: 0, number }
     }
 
     fn lost(runs: &UnconfirmedRuns, index: u64) -> Vec<(u8, u64)> {
@@ -137,9 +140,9 @@ mod tests {
     fn only_runs_that_are_due_and_unconfirmed_are_lost() {
         let mut runs = UnconfirmedRuns::default();
         for (index, classes) in [(1, 0b011), (2, 0b010), (3, 0b100), (4, 0b001)] {
-            runs.add(stamp(index as u16, 10 * index), classes, index);
+            runs.add(sequence_number(index as u16, 10 * index), classes, index);
         }
-        runs.confirm(stamp(3, 30));
+        runs.confirm(sequence_number(3, 30));
         assert_eq!(lost(&runs, 0), []);
         assert_eq!(lost(&runs, 3), [(0, 10), (1, 20)]);
         assert_eq!(lost(&runs.within(2..=4), 4), [(0, 40), (1, 20)]);
@@ -148,8 +151,8 @@ mod tests {
     #[test]
     fn a_forgotten_run_stays_lost_in_snapshots_and_children() {
         let mut runs = UnconfirmedRuns::default();
-        runs.add(stamp(1, 10), 0b10, 1);
-        runs.add(stamp(2, 10 + KEPT_US), 0b01, 2);
+        runs.add(sequence_number(1, 10), 0b10, 1);
+        runs.add(sequence_number(2, 10 + KEPT_US), 0b01, 2);
         let mut encoded = Vec::new();
         runs.encode(&mut encoded);
         let runs = UnconfirmedRuns::decode(&mut Reader::new(&encoded, "runs")).unwrap().within(2..=2);

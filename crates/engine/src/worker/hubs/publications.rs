@@ -3,11 +3,11 @@
 //! A message waits until the leader knows that it still led after the message arrived, like a read. A deposed leader
 //! would not know the newest subscribers.
 
-use super::order::Stamped;
+use super::order::Sequenced;
 use super::topics::Subscription;
 use super::{HubService, only_partition_of};
 use crate::worker::ports::PortTable;
-use ringfort_wire::Stamp;
+use ringfort_wire::SequenceNumber;
 use ringfort_wire::hub::{HubEvent, HubRequest, NAME_BYTES_MAX, REFUSED, Topic};
 use ringfort_wire::leads::LeaderTerm;
 use std::collections::VecDeque;
@@ -29,7 +29,7 @@ struct QueuedPublication {
     topic: Topic,
     channel_len: usize,
     len: usize,
-    stamped: Option<Stamped>,
+    sequenced: Option<Sequenced>,
     /// The first ReadIndex round that was issued after the message arrived; 0 until a turn has seen it.
     round: u64,
 }
@@ -39,7 +39,7 @@ struct QueuedPublication {
 pub(super) struct PublicationQueue {
     waiting: VecDeque<QueuedPublication>,
     bytes: Vec<u8>,
-    stamp_bytes: usize,
+    sequence_number_bytes: usize,
     /// Whether the last turn could deliver none of the waiting publications.
     pub(super) is_stalled: bool,
 }
@@ -80,15 +80,16 @@ impl HubService {
         let HubRequest::Publish { partition, leader_term, number, topic, channel, payload } = *request else {
             return;
         };
-        let stamped = self.hubs.attached.get_mut(hub_key).and_then(|hub| hub.stamps.next.take());
+        let sequenced = self.hubs.attached.get_mut(hub_key).and_then(|hub| hub.sequence_numbers.next.take());
         let Some(leader) =
             self.leader_states.get_mut(&partition).filter(|leader| leader.leader_term == leader_term)
         else {
             return;
         };
-        let (PublicationQueue { waiting, bytes, stamp_bytes, .. }, len) =
+        let (PublicationQueue { waiting, bytes, sequence_number_bytes, .. }, len) =
             (&mut leader.publications, channel.len() + payload.len());
-        if QUEUED_BYTES_MAX <= bytes.len() + *stamp_bytes + waiting.len() * size_of::<QueuedPublication>()
+        if QUEUED_BYTES_MAX
+            <= bytes.len() + *sequence_number_bytes + waiting.len() * size_of::<QueuedPublication>()
             || NAME_BYTES_MAX + PAYLOAD_BYTES_MAX < len
         {
             return self.hubs.forget(hub_key, ports);
@@ -96,14 +97,14 @@ impl HubService {
         if waiting.is_empty() {
             self.publishing.partitions.push(partition);
         }
-        *stamp_bytes += stamped.as_ref().map_or(0, |stamped| stamped.new_bytes);
+        *sequence_number_bytes += sequenced.as_ref().map_or(0, |sequenced| sequenced.new_bytes);
         waiting.push_back(QueuedPublication {
             hub_key,
             number,
             topic,
             channel_len: channel.len(),
             len,
-            stamped,
+            sequenced,
             round: 0,
         });
         bytes.extend_from_slice(channel);
@@ -142,7 +143,7 @@ impl HubService {
             for waiting in queue.waiting.drain(..count) {
                 self.deliver(partition, &waiting, &queue.bytes[start..start + waiting.len], ports);
                 start += waiting.len;
-                queue.stamp_bytes -= waiting.stamped.map_or(0, |stamped| stamped.new_bytes);
+                queue.sequence_number_bytes -= waiting.sequenced.map_or(0, |sequenced| sequenced.new_bytes);
             }
             queue.bytes.drain(..start);
             let has_more = !queue.waiting.is_empty();
@@ -170,8 +171,10 @@ impl HubService {
         if only_partition_of(topic, ports).is_some_and(|only| only != partition) {
             return self.publishing.answer(hub_key, partition, number, REFUSED);
         }
-        let is_after_gap =
-            waiting.stamped.as_ref().is_some_and(|stamped| self.follows_gap(partition, &stamped.stamps));
+        let is_after_gap = waiting
+            .sequenced
+            .as_ref()
+            .is_some_and(|sequenced| self.follows_gap(partition, &sequenced.sequence_numbers));
         let Publishing { has_crossed, found, ids, .. } = &mut self.publishing;
         let (channel, payload) = bytes.split_at(channel_len);
         let subscribers = self.topics.find(topic, channel, found);
@@ -182,8 +185,8 @@ impl HubService {
             if is_after_gap {
                 self.hubs.send(to, &HubEvent::AfterGap { partition, ids }, ports);
             }
-            if let Some(Stamped { stamps, .. }) = &waiting.stamped {
-                self.hubs.send_stamps(to, (partition, publisher, number), stamps, ports);
+            if let Some(Sequenced { sequence_numbers, .. }) = &waiting.sequenced {
+                self.hubs.send_sequence_numbers(to, (partition, publisher, number), sequence_numbers, ports);
             }
             self.hubs.send(
                 to,
@@ -193,10 +196,11 @@ impl HubService {
             *has_crossed |= to != hub_key;
         }
         self.publishing.answer(hub_key, partition, number, subscribers);
-        if let Some(Stamped { stamps, is_last: true, .. }) = &waiting.stamped
+        if let Some(Sequenced { sequence_numbers, is_last: true, .. }) = &waiting.sequenced
             && let Some(leader) = self.leader_states.get_mut(&partition)
         {
-            Stamp::decode_all(stamps).for_each(|stamp| leader.sequencer.deliver(stamp));
+            SequenceNumber::decode_all(sequence_numbers)
+                .for_each(|sequence_number| leader.sequencer.deliver(sequence_number));
         }
     }
 

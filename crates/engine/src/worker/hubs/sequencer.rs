@@ -1,9 +1,9 @@
 //! Tells hubs when the runs that they hold back may publish (`docs/internals/message-order.md`).
 //!
 //! Only the lowest waiting run of a sequence is told, so a number that never comes does not disturb the order of later ones.
-//! A mistake here cannot reorder messages, because the subscribers' hubs compare the stamps themselves.
+//! A mistake here cannot reorder messages, because the subscribers' hubs compare the sequence numbers themselves.
 
-use ringfort_wire::{Sequence, Stamp};
+use ringfort_wire::{Sequence, SequenceNumber};
 use std::collections::BTreeMap;
 
 /// How long a run waits for an earlier one that no hub has announced, µs.
@@ -14,7 +14,7 @@ const READY_US: u64 = 2 * MISSING_US;
 const SWEEP_US: u64 = 50_000;
 /// Most time that one check counts, µs. The awaited messages may be among the unread input of a worker that was stalled.
 const SWEEP_MAX_US: u64 = 150_000;
-/// Most waiting stamps. Further ones are ready at once.
+/// Most waiting sequence numbers. Further ones are ready at once.
 const WAITERS_MAX: usize = 1 << 18;
 
 #[derive(Debug)]
@@ -26,7 +26,7 @@ struct Waiter {
     until_us: u64,
 }
 
-/// A stamp whose hub must be told that it is ready.
+/// A sequence number whose hub must be told that it is ready.
 #[derive(Debug)]
 pub(super) struct Ready {
     pub(super) hub_key: u64,
@@ -47,8 +47,12 @@ pub(super) struct Sequencer {
 }
 
 impl Sequencer {
-    /// Registers a stamp of a run that a hub holds back.
-    pub(super) fn wait(&mut self, hub_key: u64, Stamp { sequence, previous, number }: Stamp) {
+    /// Registers a sequence number of a run that a hub holds back.
+    pub(super) fn wait(
+        &mut self,
+        hub_key: u64,
+        SequenceNumber { sequence, previous, number }: SequenceNumber,
+    ) {
         if self.waiters.len() >= WAITERS_MAX {
             return self.ready.push(Ready { hub_key, sequence, number });
         }
@@ -58,19 +62,19 @@ impl Sequencer {
     }
 
     /// Records that the last message of a run is delivered.
-    pub(super) fn deliver(&mut self, Stamp { sequence, number, .. }: Stamp) {
+    pub(super) fn deliver(&mut self, SequenceNumber { sequence, number, .. }: SequenceNumber) {
         let delivered = self.delivered.entry(sequence).or_default();
         *delivered = number.max(*delivered);
         self.advance(sequence);
     }
 
-    /// Whether the run with these encoded stamps was let go without one before it, which has still not come.
-    pub(super) fn follows_gap(&self, stamps: &[u8]) -> bool {
-        let is_after_gap = |Stamp { sequence, previous, number }| {
+    /// Whether the run with these encoded sequence numbers was let go without one before it, which has still not come.
+    pub(super) fn follows_gap(&self, sequence_numbers: &[u8]) -> bool {
+        let is_after_gap = |SequenceNumber { sequence, previous, number }| {
             self.waiters.contains_key(&(sequence, number))
                 && previous > self.delivered.get(&sequence).copied().unwrap_or(0)
         };
-        !self.waiters.is_empty() && Stamp::decode_all(stamps).any(is_after_gap)
+        !self.waiters.is_empty() && SequenceNumber::decode_all(sequence_numbers).any(is_after_gap)
     }
 
     /// Ends the waits that have reached their limits. Call it only while the leader delivers what it gets.
@@ -118,13 +122,13 @@ impl Sequencer {
 mod tests {
     use super::*;
 
-    fn stamp(number: u64) -> Stamp {
-        Stamp { sequence: Sequence(7), previous: number - 1, number }
+    fn sequence_number(number: u64) -> SequenceNumber {
+        SequenceNumber { sequence: Sequence(7), previous: number - 1, number }
     }
 
     fn follows_gap(sequencer: &Sequencer, number: u64) -> bool {
         let mut encoded = Vec::new();
-        stamp(number).encode(&mut encoded);
+        sequence_number(number).encode(&mut encoded);
         sequencer.follows_gap(&encoded)
     }
 
@@ -137,32 +141,32 @@ mod tests {
     #[test]
     fn the_runs_behind_a_missing_one_keep_their_order() {
         let sequencer = &mut Sequencer::default();
-        sequencer.wait(1, stamp(3));
-        sequencer.wait(2, stamp(2));
+        sequencer.wait(1, sequence_number(3));
+        sequencer.wait(2, sequence_number(2));
         assert!(ready_after(sequencer, MISSING_US - SWEEP_US).is_empty());
         assert_eq!(ready_after(sequencer, MISSING_US), [2]);
         assert!(follows_gap(sequencer, 2));
-        sequencer.deliver(stamp(2));
+        sequencer.deliver(sequence_number(2));
         assert_eq!(ready_after(sequencer, 0), [3]);
         assert!(!follows_gap(sequencer, 3));
         assert!(!follows_gap(sequencer, 9), "an earlier leader has let this run go");
-        sequencer.deliver(stamp(3));
+        sequencer.deliver(sequence_number(3));
         assert!(sequencer.waiters.is_empty());
     }
 
     #[test]
     fn a_dead_hub_is_awaited_only_once() {
         let sequencer = &mut Sequencer::default();
-        (1..=4).for_each(|number| sequencer.wait(number % 2, stamp(number)));
+        (1..=4).for_each(|number| sequencer.wait(number % 2, sequence_number(number)));
         assert_eq!(ready_after(sequencer, READY_US), [1, 3, 2]);
-        sequencer.deliver(stamp(2));
+        sequencer.deliver(sequence_number(2));
         assert_eq!(ready_after(sequencer, 0), [4]);
     }
 
     #[test]
     fn a_stall_of_the_worker_ends_no_wait() {
         let sequencer = &mut Sequencer::default();
-        sequencer.wait(1, stamp(2));
+        sequencer.wait(1, sequence_number(2));
         sequencer.sweep(10 * READY_US);
         assert!(sequencer.take_ready().is_empty());
     }

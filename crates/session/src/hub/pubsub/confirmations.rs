@@ -4,7 +4,7 @@
 use crate::hub::{Hub, HubClients};
 use core::mem::take;
 use ringfort_ring::Slot;
-use ringfort_wire::Stamp;
+use ringfort_wire::SequenceNumber;
 use ringfort_wire::hub::{Numbers, Topic, channel_class};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,13 +15,13 @@ const AGE_ERROR_US: u64 = 1_000_000;
 
 #[derive(Debug, Default)]
 pub(in crate::hub) struct Confirmations {
-    /// The encoded stamps that the next sweep confirms.
+    /// The encoded sequence numbers that the next sweep confirms.
     unsent: Vec<Arc<[u8]>>,
 }
 
 impl Confirmations {
-    pub(in crate::hub) fn add(&mut self, stamps: Arc<[u8]>) {
-        self.unsent.push(stamps);
+    pub(in crate::hub) fn add(&mut self, sequence_numbers: Arc<[u8]>) {
+        self.unsent.push(sequence_numbers);
     }
 }
 
@@ -32,17 +32,19 @@ impl Hub {
         !self.confirmations.unsent.is_empty() || self.publications.has_runs()
     }
 
-    /// Sends each partition one write with the stamps since the last sweep.
+    /// Sends each partition one write with the sequence numbers since the last sweep.
     pub(in crate::hub) fn send_confirmations(&mut self) {
         let mut by_partition = BTreeMap::<u16, (Slot, Vec<u8>)>::new();
-        for stamps in take(&mut self.confirmations.unsent) {
-            for stamp in Stamp::decode_all(&stamps) {
-                let slot = stamp.sequence.slot();
-                stamp
+        for sequence_numbers in take(&mut self.confirmations.unsent) {
+            for sequence_number in SequenceNumber::decode_all(&sequence_numbers) {
+                let slot = sequence_number.sequence.slot();
+                sequence_number
                     .encode(&mut by_partition.entry(self.partition_of(slot)).or_insert((slot, Vec::new())).1);
             }
         }
-        by_partition.into_values().for_each(|(slot, stamps)| self.submit_confirmation(slot, stamps));
+        by_partition
+            .into_values()
+            .for_each(|(slot, sequence_numbers)| self.submit_confirmation(slot, sequence_numbers));
     }
 
     /// Handles [`HubEvent::Lost`](ringfort_wire::hub::HubEvent::Lost). A name that is younger than the runs has missed nothing.

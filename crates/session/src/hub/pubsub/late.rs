@@ -5,26 +5,26 @@
 
 use crate::hub::{Hub, HubClients};
 use ringfort_wire::hub::Numbers;
-use ringfort_wire::{Sequence, Stamp};
+use ringfort_wire::{Sequence, SequenceNumber};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
-pub(in crate::hub) struct ReceivedStamps {
+pub(in crate::hub) struct ReceivedSequenceNumbers {
     highest: BTreeMap<Sequence, u64>,
-    /// The publisher and the number of the last stamped message.
+    /// The publisher and the number of the last sequenced message.
     last: (u64, u64),
     is_last_late: bool,
 }
 
-impl ReceivedStamps {
-    /// Records the stamps of the next message. They are empty if it belongs to the same run as the last one.
-    pub(in crate::hub) fn record(&mut self, publisher: u64, number: u64, stamps: &[u8]) {
+impl ReceivedSequenceNumbers {
+    /// Records the sequence numbers of the next message. They are empty if it belongs to the same run as the last one.
+    pub(in crate::hub) fn record(&mut self, publisher: u64, number: u64, sequence_numbers: &[u8]) {
         self.last = (publisher, number);
-        self.is_last_late &= stamps.is_empty();
-        for stamp in Stamp::decode_all(stamps) {
-            let highest = self.highest.entry(stamp.sequence).or_default();
-            self.is_last_late |= stamp.number < *highest;
-            *highest = stamp.number.max(*highest);
+        self.is_last_late &= sequence_numbers.is_empty();
+        for sequence_number in SequenceNumber::decode_all(sequence_numbers) {
+            let highest = self.highest.entry(sequence_number.sequence).or_default();
+            self.is_last_late |= sequence_number.number < *highest;
+            *highest = sequence_number.number.max(*highest);
         }
     }
 

@@ -7,11 +7,11 @@
 //! - The messages of one client leave in the order in which they came.
 
 use super::publications::Publication;
-use crate::commands::pubsub::{Message, Stamped};
+use crate::commands::pubsub::{Message, Sequenced};
 use crate::hub::{Hub, HubClients};
 use core::mem::take;
 use ringfort_wire::hub::HubRequest;
-use ringfort_wire::{Sequence, Stamp};
+use ringfort_wire::{Sequence, SequenceNumber};
 use std::collections::BTreeMap;
 
 /// A client, and the position of its message among all that have waited.
@@ -20,7 +20,7 @@ type Place = (u64, u64);
 #[derive(Debug)]
 struct Waiting {
     publication: Publication,
-    /// How many of its stamps are in [`CommitOrder::awaited`].
+    /// How many of its sequence numbers are in [`CommitOrder::awaited`].
     missing: usize,
 }
 
@@ -34,7 +34,7 @@ struct Awaited {
 pub(in crate::hub) struct CommitOrder {
     waiting: BTreeMap<Place, Waiting>,
     last_position: u64,
-    /// The stamps whose previous run is not ahead yet, by sequence and number.
+    /// The sequence numbers whose previous run is not ahead yet, by sequence and number.
     awaited: BTreeMap<(Sequence, u64), Awaited>,
     /// The clients whose first message may be free to leave.
     woken: Vec<u64>,
@@ -45,14 +45,18 @@ pub(in crate::hub) struct CommitOrder {
     acknowledged: BTreeMap<Sequence, u64>,
 }
 
-/// The encoded stamps of a message, if it has the wanted place in its run.
-fn stamps_if(message: &Message, is_wanted: fn(&Stamped) -> bool) -> &[u8] {
-    message.stamped.as_ref().filter(|stamped| is_wanted(stamped)).map_or(&[], |stamped| &stamped.stamps)
+/// The encoded sequence numbers of a message, if it has the wanted place in its run.
+fn sequence_numbers_if(message: &Message, is_wanted: fn(&Sequenced) -> bool) -> &[u8] {
+    message
+        .sequenced
+        .as_ref()
+        .filter(|sequenced| is_wanted(sequenced))
+        .map_or(&[], |sequenced| &sequenced.sequence_numbers)
 }
 
-fn raise(numbers: &mut BTreeMap<Sequence, u64>, stamp: Stamp) {
-    let number = numbers.entry(stamp.sequence).or_default();
-    *number = stamp.number.max(*number);
+fn raise(numbers: &mut BTreeMap<Sequence, u64>, sequence_number: SequenceNumber) {
+    let number = numbers.entry(sequence_number.sequence).or_default();
+    *number = sequence_number.number.max(*number);
 }
 
 impl CommitOrder {
@@ -60,8 +64,8 @@ impl CommitOrder {
         self.last_position += 1;
         let place = (client, self.last_position);
         let awaited_before = self.awaited.len();
-        let stamps = stamps_if(&publication.message, |stamped| stamped.is_first);
-        for Stamp { sequence, previous, number } in Stamp::decode_all(stamps) {
+        let sequence_numbers = sequence_numbers_if(&publication.message, |sequenced| sequenced.is_first);
+        for SequenceNumber { sequence, previous, number } in SequenceNumber::decode_all(sequence_numbers) {
             if previous > self.released.get(&sequence).copied().unwrap_or(0) {
                 self.awaited.entry((sequence, number)).or_insert(Awaited { previous, place });
             }
@@ -86,15 +90,24 @@ impl CommitOrder {
     fn remove(&mut self, place: Place) -> Option<Publication> {
         let Waiting { publication, missing } = self.waiting.remove(&place)?;
         if missing != 0 {
-            for stamp in Stamp::decode_all(stamps_if(&publication.message, |stamped| stamped.is_first)) {
-                self.end_wait(stamp.sequence, stamp.number);
+            for sequence_number in
+                SequenceNumber::decode_all(sequence_numbers_if(&publication.message, |sequenced| {
+                    sequenced.is_first
+                }))
+            {
+                self.end_wait(sequence_number.sequence, sequence_number.number);
             }
         }
-        for stamp in Stamp::decode_all(stamps_if(&publication.message, |stamped| stamped.is_last)) {
-            raise(&mut self.released, stamp);
-            while let Some((&(sequence, number), next)) = self.awaited.range((stamp.sequence, 0)..).next()
-                && sequence == stamp.sequence
-                && next.previous <= stamp.number
+        for sequence_number in
+            SequenceNumber::decode_all(sequence_numbers_if(&publication.message, |sequenced| {
+                sequenced.is_last
+            }))
+        {
+            raise(&mut self.released, sequence_number);
+            while let Some((&(sequence, number), next)) =
+                self.awaited.range((sequence_number.sequence, 0)..).next()
+                && sequence == sequence_number.sequence
+                && next.previous <= sequence_number.number
             {
                 self.end_wait(sequence, number);
             }
@@ -113,15 +126,16 @@ impl CommitOrder {
 
     /// Records that a leader has acknowledged a message.
     pub(super) fn acknowledge(&mut self, message: &Message) {
-        let stamps = Stamp::decode_all(stamps_if(message, |stamped| stamped.is_last));
-        stamps.for_each(|stamp| raise(&mut self.acknowledged, stamp));
+        let sequence_numbers =
+            SequenceNumber::decode_all(sequence_numbers_if(message, |sequenced| sequenced.is_last));
+        sequence_numbers.for_each(|sequence_number| raise(&mut self.acknowledged, sequence_number));
     }
 }
 
 impl Hub {
     /// Sends a client's message as soon as the order of commits and the client's earlier messages allow.
     pub(super) fn send_in_order(&mut self, client: u64, publication: Publication) {
-        if publication.message.stamped.is_none() && self.commit_order.waiting.is_empty() {
+        if publication.message.sequenced.is_none() && self.commit_order.waiting.is_empty() {
             return self.number_and_route(publication);
         }
         self.commit_order.push(client, publication);
@@ -140,16 +154,17 @@ impl Hub {
         }
     }
 
-    /// Tells the leader of the runs that still wait at the end of a turn. It gets all their stamps, so that it knows in
+    /// Tells the leader of the runs that still wait at the end of a turn. It gets all their sequence numbers, so that it knows in
     /// each sequence that they are not lost.
     pub(in crate::hub) fn announce_waiting_runs(&mut self) {
         for place in take(&mut self.commit_order.unannounced) {
             let partition = self.last_partition();
             if let Some(waiting) = self.commit_order.waiting.get(&place)
-                && let stamps @ [_, ..] = stamps_if(&waiting.publication.message, |stamped| stamped.is_first)
+                && let sequence_numbers @ [_, ..] =
+                    sequence_numbers_if(&waiting.publication.message, |sequenced| sequenced.is_first)
                 && let Some((link, leader_term)) = self.leader(partition)
             {
-                self.links.send(link, &HubRequest::Await { partition, leader_term, stamps });
+                self.links.send(link, &HubRequest::Await { partition, leader_term, sequence_numbers });
             }
         }
     }
@@ -160,12 +175,15 @@ impl Hub {
         else {
             return;
         };
-        let mut stamps = Vec::new();
+        let mut sequence_numbers = Vec::new();
         for (&sequence, &number) in &self.commit_order.acknowledged {
-            Stamp { sequence, previous: 0, number }.encode(&mut stamps);
+            SequenceNumber { sequence, previous: 0, number }.encode(&mut sequence_numbers);
         }
-        if !stamps.is_empty() {
-            self.links.send(link, &HubRequest::Delivered { partition, leader_term, stamps: &stamps });
+        if !sequence_numbers.is_empty() {
+            self.links.send(
+                link,
+                &HubRequest::Delivered { partition, leader_term, sequence_numbers: &sequence_numbers },
+            );
         }
         self.commit_order.unannounced = self.commit_order.waiting.keys().copied().collect();
     }

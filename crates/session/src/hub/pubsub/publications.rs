@@ -4,7 +4,7 @@
 //! delivered it. A subscriber's hub [notices that](crate::hub::terms) by itself.
 
 use crate::Ticket;
-use crate::commands::pubsub::{Message, Stamped, Stamper};
+use crate::commands::pubsub::{Message, SequenceCounter, Sequenced};
 use crate::hub::{Caller, Hub, HubClients};
 use crate::link::Failure;
 use crate::session::audit::{flush_event, record_unknown};
@@ -59,8 +59,8 @@ struct Outbox {
     /// How many publications at the front of `queue` were sent to the current leader. `sent_bytes` is their size.
     sent: usize,
     sent_bytes: usize,
-    /// The stamps that were last sent to the current leader.
-    sent_stamps: Option<Arc<[u8]>>,
+    /// The sequence numbers that were last sent to the current leader.
+    sent_sequence_numbers: Option<Arc<[u8]>>,
 }
 
 #[derive(Debug, Default)]
@@ -118,7 +118,7 @@ impl Publications {
                 script_reply.missing -= 1;
                 script_reply.has_unnoticed_loss |= outcome.is_err() && message.run.is_none();
                 if script_reply.missing == 0 {
-                    // A run with stamps has written, so its reply stands. It is not confirmed if a message has failed.
+                    // A run with sequence numbers has written, so its reply stands. It is not confirmed if a message has failed.
                     let reply =
                         if script_reply.has_unnoticed_loss { UNPUBLISHED } else { &script_reply.reply };
                     script_reply.caller.answer(reply, clients);
@@ -180,7 +180,7 @@ impl Hub {
                 _ => event.record(),
             }
         }
-        let messages = stamped_messages(caller, list, clients);
+        let messages = sequenced_messages(caller, list, clients);
         if let Some(session) = clients.session(caller.client) {
             self.track_reported(caller, list, session);
         }
@@ -270,11 +270,14 @@ impl Hub {
         while outbox.sent_bytes < WINDOW_BYTES
             && let Some(Publication { number, message, was_sent, .. }) = outbox.queue.get_mut(outbox.sent)
         {
-            if let Some(Stamped { stamps, is_last, .. }) = &message.stamped {
-                let last = outbox.sent_stamps.replace(Arc::clone(stamps));
-                let stamps =
-                    if last.is_some_and(|last| Arc::ptr_eq(&last, stamps)) { &[] } else { &stamps[..] };
-                self.links.send(link, &HubRequest::Stamped { is_last: *is_last, stamps });
+            if let Some(Sequenced { sequence_numbers, is_last, .. }) = &message.sequenced {
+                let last = outbox.sent_sequence_numbers.replace(Arc::clone(sequence_numbers));
+                let sequence_numbers = if last.is_some_and(|last| Arc::ptr_eq(&last, sequence_numbers)) {
+                    &[]
+                } else {
+                    &sequence_numbers[..]
+                };
+                self.links.send(link, &HubRequest::Sequenced { is_last: *is_last, sequence_numbers });
             }
             let (number, topic, channel, payload) =
                 (*number, message.topic, message.channel(), message.payload());
@@ -290,7 +293,7 @@ impl Hub {
     pub(in crate::hub) fn resume_publications(&mut self, partition: u16) {
         let Some(outbox) = self.publications.outboxes.get_mut(&partition) else { return };
         (outbox.sent, outbox.sent_bytes) = (0, 0);
-        outbox.sent_stamps = None;
+        outbox.sent_sequence_numbers = None;
         self.send_publications(partition);
     }
 
@@ -307,7 +310,7 @@ impl Hub {
         all.finish(done.publisher, &done.message, Ok(subscribers), clients);
         self.commit_order.acknowledge(&done.message);
         if let Some(run) = done.message.run.filter(|run| run.count_published()) {
-            self.confirmations.add(Arc::clone(&run.stamps));
+            self.confirmations.add(Arc::clone(&run.sequence_numbers));
             // Under load there would always be runs that wait for the sweep, and the stop with them.
             if self.waits.is_stopping {
                 self.send_confirmations();
@@ -340,21 +343,21 @@ impl Hub {
     }
 }
 
-/// The messages in the `list` in front of a reply. If that is the reply to an EXEC, its transaction gets the same stamps
+/// The messages in the `list` in front of a reply. If that is the reply to an EXEC, its transaction gets the same sequence numbers
 /// for its PUBLISH and SPUBLISH commands.
-fn stamped_messages(caller: Caller, list: &[u8], clients: &mut impl HubClients) -> Vec<Message> {
+fn sequenced_messages(caller: Caller, list: &[u8], clients: &mut impl HubClients) -> Vec<Message> {
     let mut messages: Vec<_> = carried::publications(list)
         .map(|(is_shard, channel, payload)| Message::new(is_shard, channel, payload))
         .collect();
-    let Some(stamps) = reports::stamps(list) else { return messages };
+    let Some(sequence_numbers) = reports::sequence_numbers(list) else { return messages };
     let session = clients.session(caller.client).inspect(|session| session.confirm_publisher(caller.ticket));
     let multi = session.and_then(|session| session.pending_exec(caller.ticket));
     let of_scripts = messages.iter().map(|message| message.topic == Topic::Shard);
     let are_shard: Vec<_> = of_scripts.chain(multi.iter().flat_map(|multi| multi.publications())).collect();
-    let mut stamper = Stamper::new(stamps, &are_shard);
-    messages.iter_mut().for_each(|message| stamper.stamp(message));
+    let mut sequence_counter = SequenceCounter::new(sequence_numbers, &are_shard);
+    messages.iter_mut().for_each(|message| sequence_counter.sequence_number(message));
     if let Some(multi) = multi {
-        multi.stamper = stamper;
+        multi.sequence_counter = sequence_counter;
     }
     messages
 }

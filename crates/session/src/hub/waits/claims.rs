@@ -68,7 +68,7 @@ enum Purpose {
         waiter: u64,
     },
     PutBack(PutBack),
-    /// The encoded stamps of runs whose messages are [published](crate::hub::pubsub::confirmations).
+    /// The encoded sequence numbers of runs whose messages are [published](crate::hub::pubsub::confirmations).
     Confirmation(Vec<u8>),
 }
 
@@ -166,10 +166,10 @@ impl Hub {
         !claims.refused.is_empty() || claims.in_flight.values().any(Purpose::is_pop)
     }
 
-    /// Sends `ConfirmStamps` to the partition of `slot`.
-    pub(in crate::hub) fn submit_confirmation(&mut self, slot: Slot, stamps: Vec<u8>) {
-        let body = encode_command(Command::ConfirmStamps, Protocol::Resp2, 0, &[&stamps]);
-        self.waits.claims.submit(Purpose::Confirmation(stamps), slot, false, body);
+    /// Sends `ConfirmSequenceNumbers` to the partition of `slot`.
+    pub(in crate::hub) fn submit_confirmation(&mut self, slot: Slot, sequence_numbers: Vec<u8>) {
+        let body = encode_command(Command::ConfirmSequenceNumbers, Protocol::Resp2, 0, &[&sequence_numbers]);
+        self.waits.claims.submit(Purpose::Confirmation(sequence_numbers), slot, false, body);
     }
 
     /// Starts a claim for the offer on the key at `position`.
@@ -262,8 +262,8 @@ impl Hub {
                     }
                 }
                 Some(Purpose::PutBack(put_back)) => waits.claims.settle_put_back(put_back, &answer, clients),
-                Some(Purpose::Confirmation(stamps)) if answer.starts_with(b"-") => {
-                    self.confirmations.add(stamps.into());
+                Some(Purpose::Confirmation(sequence_numbers)) if answer.starts_with(b"-") => {
+                    self.confirmations.add(sequence_numbers.into());
                 }
                 Some(Purpose::Probe { .. } | Purpose::Confirmation(_)) | None => {}
             }

@@ -1,4 +1,4 @@
-//! The messages of scripts follow the order of their stamps.
+//! The messages of scripts follow the order of their sequence numbers.
 
 use super::*;
 use ringfort_resp::Command;
@@ -7,9 +7,9 @@ use ringfort_wire::carried::reports;
 use ringfort_wire::hub::{CHANNEL_CLASSES, channel_class};
 use ringfort_wire::request::CommandBody;
 
-fn stamp(sequence: u16, number: u64) -> Vec<u8> {
+fn sequence_number(sequence: u16, number: u64) -> Vec<u8> {
     let mut encoded = Vec::new();
-    Stamp { sequence: Sequence(sequence), previous: number - 1, number }.encode(&mut encoded);
+    SequenceNumber { sequence: Sequence(sequence), previous: number - 1, number }.encode(&mut encoded);
     encoded
 }
 
@@ -19,13 +19,13 @@ impl Bench {
         let (mut list, mut reply) = (Vec::new(), b"+OK\r\n".to_vec());
         carried::put(&mut list, false, b"c", payload.as_bytes());
         carried::wrap(&list, &mut reply, 0);
-        reports::add_stamps(&mut reply, &stamp(1, number));
+        reports::add_sequence_numbers(&mut reply, &sequence_number(1, number));
         let client = self.open("SET c v");
         self.commit(&reply);
         client
     }
 
-    /// Answers the confirmations that any node was sent, and returns the numbers of their stamps.
+    /// Answers the confirmations that any node was sent, and returns the numbers of their sequence numbers.
     fn confirm(&mut self, reply: &[u8]) -> Vec<u64> {
         let mut numbers = Vec::new();
         while let Some((node, body)) =
@@ -35,8 +35,11 @@ impl Bench {
             let status =
                 if kind == RequestKind::OpenSession { Status::Opened(1) } else { Status::Done(reply) };
             if let Ok(body) = CommandBody::decode(command) {
-                assert_eq!(body.command, Command::ConfirmStamps as u16);
-                numbers.extend(Stamp::decode_all(body.args().unwrap()[0]).map(|stamp| stamp.number));
+                assert_eq!(body.command, Command::ConfirmSequenceNumbers as u16);
+                numbers.extend(
+                    SequenceNumber::decode_all(body.args().unwrap()[0])
+                        .map(|sequence_number| sequence_number.number),
+                );
             }
             self.proxy.link_reply(link(node), &Reply { id, status }, self.now_us);
             self.turn();
@@ -52,8 +55,11 @@ impl Bench {
     }
 
     /// Sends the first message of a publisher.
-    fn send_stamped(&mut self, node: usize, publisher: u64, stamps: &[u8]) {
-        self.send_order_event(node, HubEvent::Stamped { partition: LAST, publisher, number: 1, stamps });
+    fn send_sequenced(&mut self, node: usize, publisher: u64, sequence_numbers: &[u8]) {
+        self.send_order_event(
+            node,
+            HubEvent::Sequenced { partition: LAST, publisher, number: 1, sequence_numbers },
+        );
         self.send_events(node, &[message(publisher, 1, publisher.to_string().as_bytes())]);
     }
 }
@@ -86,15 +92,15 @@ fn a_late_message_disconnects_its_subscribers_even_under_the_next_leader() {
     let mut bench = Bench::new();
     let other = bench.open("SUBSCRIBE other");
     (0..3).for_each(|node| drop(bench.serve(node)));
-    bench.send_stamped(0, 1, &stamp(1, 1));
-    bench.send_stamped(0, 3, &stamp(1, 3));
+    bench.send_sequenced(0, 1, &sequence_number(1, 1));
+    bench.send_sequenced(0, 3, &sequence_number(1, 3));
     bench.send_events(2, &[new_term(LAST, 2, 1, false)]);
     // Neither a copy nor a lower number of another slot is late.
-    bench.send_stamped(2, 1, &stamp(1, 1));
-    bench.send_stamped(2, 4, &stamp(2, 1));
+    bench.send_sequenced(2, 1, &sequence_number(1, 1));
+    bench.send_sequenced(2, 4, &sequence_number(2, 1));
     bench.send_events(0, &[HubEvent::Farewell { partition: LAST }]);
     assert_eq!(bench.received(), "message c 1 message c 3 message c 4");
-    bench.send_stamped(2, 2, &[stamp(1, 2), stamp(3, 1)].concat());
+    bench.send_sequenced(2, 2, &[sequence_number(1, 2), sequence_number(3, 1)].concat());
     assert_eq!(bench.received(), "cut");
     assert_eq!(bench.read(other), "subscribe other :1");
 }
@@ -104,7 +110,7 @@ fn a_run_is_confirmed_once_all_its_messages_are_published() {
     let (mut list, mut reply) = (Vec::new(), b"*1\r\n+OK\r\n".to_vec());
     carried::put(&mut list, false, b"c", b"of a script");
     carried::wrap(&list, &mut reply, 0);
-    reports::add_stamps(&mut reply, &stamp(1, 1));
+    reports::add_sequence_numbers(&mut reply, &sequence_number(1, 1));
     let mut bench = Bench::new();
     bench.open("MULTI\nSET c v\nSPUBLISH c queued\nEXEC");
     bench.commit(&reply);
@@ -121,15 +127,15 @@ fn a_run_is_confirmed_once_all_its_messages_are_published() {
 
 #[test]
 fn a_failed_message_leaves_its_run_unconfirmed_or_else_fails_its_script() {
-    let (mut list, mut unstamped) = (Vec::new(), b"+OK\r\n".to_vec());
+    let (mut list, mut unsequenced) = (Vec::new(), b"+OK\r\n".to_vec());
     carried::put(&mut list, false, b"c", b"m");
-    carried::wrap(&list, &mut unstamped, 0);
+    carried::wrap(&list, &mut unsequenced, 0);
     let mut bench = Bench::new();
-    let stamped = bench.commit_run(1, "m");
+    let sequenced = bench.commit_run(1, "m");
     let other = bench.open("SET c v");
-    bench.commit(&unstamped);
+    bench.commit(&unsequenced);
     bench.wait(3 * SECOND_US, &[0]);
-    assert_eq!(bench.read(stamped), "+OK");
+    assert_eq!(bench.read(sequenced), "+OK");
     assert!(bench.read(other).starts_with("-ERR outcome unknown"));
     assert!(bench.confirm(b"+OK\r\n").is_empty());
 }

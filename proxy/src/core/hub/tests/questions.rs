@@ -2,7 +2,7 @@
 
 use super::*;
 use ringfort_resp::Command;
-use ringfort_wire::NEXT_STAMPS;
+use ringfort_wire::NEXT_SEQUENCE_NUMBERS;
 use ringfort_wire::distributed::{StepAnswer, step_of};
 use ringfort_wire::hub::{RECEIVERS, Topic};
 
@@ -48,7 +48,7 @@ fn receivers_are_counted_before_anything_is_published_even_if_the_client_is_gone
         let (question, part, topic) = bench.count();
         assert_eq!((part, topic, bench.has_commit()), (RECEIVERS, expected, false));
         bench.send_events(1, &[HubEvent::Answer { question, part: 0, count: 3, names: b"" }]);
-        bench.answer_requests(Command::NextStamps, &[NEXT_STAMPS]);
+        bench.answer_requests(Command::NextSequenceNumbers, &[NEXT_SEQUENCE_NUMBERS]);
         assert!(bench.serve(1).is_empty());
         bench.finish(client);
         assert_eq!(bench.serve(1), ["1 m"]);

@@ -2,7 +2,7 @@
 
 use super::*;
 use ringfort_resp::Command;
-use ringfort_wire::NEXT_STAMPS;
+use ringfort_wire::NEXT_SEQUENCE_NUMBERS;
 use ringfort_wire::distributed::{StepAnswer, Writes, step_of};
 use ringfort_wire::hub::key_hash;
 use ringfort_wire::request::CommandBody;
@@ -142,7 +142,7 @@ fn a_transaction_is_finished_and_publishes_even_when_its_client_is_gone() {
     assert!(bench.serve(1).is_empty() && bench.proxy.has_transactions());
     bench.answer_steps(Command::Hold, StepAnswer::Granted(1));
     bench.answer_steps(Command::Try, StepAnswer::Tried { reply: &tried, writes: Writes::new(&[]), work: 0 });
-    bench.answer_requests(Command::NextStamps, &[NEXT_STAMPS]);
+    bench.answer_requests(Command::NextSequenceNumbers, &[NEXT_SEQUENCE_NUMBERS]);
     bench.answer_steps(Command::Commit, StepAnswer::Committed);
     bench.answer_steps(Command::Run, StepAnswer::Done);
     assert_eq!(bench.serve(1), ["1 script", "2 script"]);

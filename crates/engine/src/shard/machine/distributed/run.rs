@@ -64,7 +64,7 @@ impl PartitionMachine {
         answer: StepAnswer<'static>,
         steps: usize,
     ) -> Option<Task> {
-        let writes = self.use_stamps(writes);
+        let writes = self.use_sequence_numbers(writes);
         let mut progress = Progress {
             granted,
             present: self.conditions(),

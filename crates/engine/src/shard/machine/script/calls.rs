@@ -190,12 +190,12 @@ impl Calls {
         Slice { calls: self, keyspace, steps, spent: 0, units: 0 }
     }
 
-    /// Lets the reply of a script that has ended get a stamp, if it has published. A dry run is stamped by its proxy.
+    /// Lets the reply of a script that has ended get a sequence number, if it has published. A dry run is sequenced by its proxy.
     #[cold]
-    pub(super) fn ask_for_stamp(&mut self) {
+    pub(super) fn ask_for_sequence_number(&mut self) {
         if self.effects.is_none()
             && let Some(publishes) = reports::Publishes::of(&self.client.published)
-            && publishes.is_stamped(self.script_context.rules)
+            && publishes.is_sequenced(self.script_context.rules)
             && let Some(sequence) = Sequence::of(self.client.database, self.script_context.slot.map(Slot))
         {
             reports::put_sequence(&mut self.client.published, publishes.sequence(sequence), false);

@@ -131,7 +131,7 @@ impl Run {
                 list.append_to(out);
             }
             if !self.calls.client.published.is_empty() {
-                self.calls.ask_for_stamp();
+                self.calls.ask_for_sequence_number();
                 carried::wrap(&self.calls.client.published, out, start);
             }
         }

@@ -9,7 +9,7 @@ mod unsharded;
 use super::*;
 use ringfort_lua::Sha;
 use ringfort_store::{MemoryLimit, Policy};
-use ringfort_wire::Stamp;
+use ringfort_wire::SequenceNumber;
 use ringfort_wire::carried::{self, reports};
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::request::CommandBody;
@@ -243,27 +243,33 @@ fn what_scripts_publish_stands_in_front_of_the_whole_reply() {
 
 #[test]
 fn each_run_that_publishes_names_the_one_before_it() {
-    let stamp_of = |partition: &mut Partition, body: &[u8]| {
+    let sequence_number_of = |partition: &mut Partition, body: &[u8]| {
         let reply = partition.log_raw(OpKind::Command, body);
-        Stamp::decode_all(reports::stamps(carried::split(&reply)?.0)?).next()
+        SequenceNumber::decode_all(reports::sequence_numbers(carried::split(&reply)?.0)?).next()
     };
     let publish = eval("for i = 1, 99 do end redis.call('publish', 'c', 1)");
     let mut marked = exec(&[command(Command::Incr, &["k"])]);
     CommandBody::mark_for_report(&mut marked);
     for steps in [1, 2048] {
         let partition = &mut Partition::new(steps);
-        let first = stamp_of(partition, &publish).unwrap();
+        let first = sequence_number_of(partition, &publish).unwrap();
         partition.write(&budget(10_000, 1 << 20));
-        assert_eq!(stamp_of(partition, &eval("redis.call('publish', 'c', 1) while true do end")), None);
+        assert_eq!(
+            sequence_number_of(partition, &eval("redis.call('publish', 'c', 1) while true do end")),
+            None
+        );
         let mut shard_only = marked.clone();
         CommandBody::mark_unordered(&mut shard_only);
         for unordered in [eval("redis.call('spublish', 'c', 1)"), shard_only] {
-            assert_eq!(stamp_of(partition, &unordered).unwrap().sequence, first.sequence.unordered());
+            assert_eq!(
+                sequence_number_of(partition, &unordered).unwrap().sequence,
+                first.sequence.unordered()
+            );
         }
         partition.machine.pass_through_snapshot();
-        assert_eq!(stamp_of(partition, &marked), Some(first.following()));
+        assert_eq!(sequence_number_of(partition, &marked), Some(first.following()));
         partition.now_ms += 60_000;
-        let later = stamp_of(partition, &publish).unwrap();
+        let later = sequence_number_of(partition, &publish).unwrap();
         assert!(later.previous == 0 && later.number > first.following().number);
     }
 }
@@ -273,16 +279,16 @@ fn a_run_counts_as_lost_and_is_awaited_until_it_is_confirmed() {
     let partition = &mut Partition::new(2048);
     let publish = |partition: &mut Partition| {
         let reply = partition.log_raw(OpKind::Command, &eval("redis.call('publish', 'c', 1)"));
-        reports::stamps(carried::split(&reply).unwrap().0).unwrap().to_vec()
+        reports::sequence_numbers(carried::split(&reply).unwrap().0).unwrap().to_vec()
     };
-    let stamps = publish(partition);
+    let sequence_numbers = publish(partition);
     partition.machine.pass_through_snapshot();
     let ages_us = partition.machine.lost_runs(u64::MAX).ages_us(0);
     let lost = (0..).zip(ages_us).filter(|(_, age_us)| *age_us != u64::MAX.to_le_bytes());
     assert!(lost.map(|(class, _)| class).eq([ringfort_wire::hub::channel_class(b"c")]));
-    assert_eq!(partition.write(&command(Command::ConfirmStamps, &[&stamps])), "+OK");
+    assert_eq!(partition.write(&command(Command::ConfirmSequenceNumbers, &[&sequence_numbers])), "+OK");
     assert!(partition.machine.lost_runs(u64::MAX).is_empty());
-    assert_eq!(Stamp::decode_all(&publish(partition)).next().unwrap().previous, 0);
+    assert_eq!(SequenceNumber::decode_all(&publish(partition)).next().unwrap().previous, 0);
 }
 
 #[test]

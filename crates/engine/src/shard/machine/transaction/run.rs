@@ -109,8 +109,8 @@ impl Run {
         }
     }
 
-    /// Lets the reply get a stamp even if no script publishes.
-    pub(super) fn ask_for_stamp(&mut self, sequence: Sequence, rules: Rules) {
+    /// Lets the reply get a sequence number even if no script publishes.
+    pub(super) fn ask_for_sequence_number(&mut self, sequence: Sequence, rules: Rules) {
         reports::put_sequence(&mut self.published, sequence, rules.keeps_unconfirmed_runs());
     }
 

@@ -1,23 +1,23 @@
-//! A *stamp* gives the messages of a script or a transaction their place among those of one slot
+//! A *sequence number* gives the messages of a script or a transaction their place among those of one slot
 //! (`docs/internals/message-order.md`).
 //!
-//! A run in one slot gets its stamp with its reply. A transaction over several slots uses two internal commands while it
+//! A run in one slot gets its sequence number with its reply. A transaction over several slots uses two internal commands while it
 //! holds them:
 //!
 //! | command | argument | answer |
 //! | --- | --- | --- |
-//! | `NextStamps`, a read | sequences (2 each) | [`NEXT_STAMPS`], and the next stamp of each sequence |
-//! | `UseStamps`, the first write of a `Run` | the stamps that the transaction has taken, in order | none |
+//! | `NextSequenceNumbers`, a read | sequences (2 each) | [`NEXT_SEQUENCE_NUMBERS`], and the next sequence number of each sequence |
+//! | `UseSequenceNumbers`, the first write of a `Run` | the sequence numbers that the transaction has taken, in order | none |
 //!
-//! From feature level 10 on, a partition keeps each stamp until the run's hub sends the write `ConfirmStamps` with it, to say
+//! From feature level 10 on, a partition keeps each sequence number until the run's hub sends the write `ConfirmSequenceNumbers` with it, to say
 //! that all messages of the run are published.
 
 use ringfort_ring::{SLOTS, Slot, unsharded_slot};
 
-/// The first byte of the answer to `NextStamps`. No reply in RESP and no answer to a step begins with it.
-pub const NEXT_STAMPS: u8 = b'N';
+/// The first byte of the answer to `NextSequenceNumbers`. No reply in RESP and no answer to a step begins with it.
+pub const NEXT_SEQUENCE_NUMBERS: u8 = b'N';
 
-const STAMP_BYTES: usize = 18;
+const SEQUENCE_NUMBER_BYTES: usize = 18;
 /// The bit of a sequence whose runs keep no order.
 const UNORDERED: u16 = 1 << 15;
 
@@ -56,7 +56,7 @@ impl Sequence {
 
 /// The place of one run in one sequence: sequence (2 bytes), previous (8), number (8).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stamp {
+pub struct SequenceNumber {
     /// The sequence.
     pub sequence: Sequence,
     /// The number of the run before this one; 0 if there is none, or if it is confirmed or too old to be awaited.
@@ -65,23 +65,23 @@ pub struct Stamp {
     pub number: u64,
 }
 
-impl Stamp {
-    /// Appends the stamp.
+impl SequenceNumber {
+    /// Appends the sequence number.
     pub fn encode(self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.sequence.0.to_le_bytes());
         out.extend_from_slice(&self.previous.to_le_bytes());
         out.extend_from_slice(&self.number.to_le_bytes());
     }
 
-    /// Iterates over encoded stamps. An incomplete one at the end is ignored.
+    /// Iterates over encoded sequence numbers. An incomplete one at the end is ignored.
     pub fn decode_all(bytes: &[u8]) -> impl Iterator<Item = Self> {
-        bytes.chunks(STAMP_BYTES).map_while(|bytes| {
-            let mut r = crate::frame::Reader::new(bytes, "stamp");
+        bytes.chunks(SEQUENCE_NUMBER_BYTES).map_while(|bytes| {
+            let mut r = crate::frame::Reader::new(bytes, "sequence number");
             Some(Self { sequence: Sequence(r.u16().ok()?), previous: r.u64().ok()?, number: r.u64().ok()? })
         })
     }
 
-    /// The stamp of a run that follows in the same commit.
+    /// The sequence number of a run that follows in the same commit.
     #[must_use]
     pub fn following(self) -> Self {
         Self { previous: self.number, number: self.number.saturating_add(1), ..self }

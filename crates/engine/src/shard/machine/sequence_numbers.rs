@@ -12,7 +12,7 @@ use ringfort_resp::{Command, ReplyWriter};
 use ringfort_wire::carried::{self, reports};
 use ringfort_wire::distributed::{WriteSource, Writes};
 use ringfort_wire::frame::{Reader, WireError};
-use ringfort_wire::{NEXT_STAMPS, Sequence, Stamp};
+use ringfort_wire::{NEXT_SEQUENCE_NUMBERS, Sequence, SequenceNumber};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
@@ -58,43 +58,47 @@ impl LastNumbers {
 }
 
 impl PartitionMachine {
-    /// Stamps the final reply of a logged command, if it asks for that. An undone run does not, and so leaves no gap.
+    /// Sequence numbers the final reply of a logged command, if it asks for that. An undone run does not, and so leaves no gap.
     #[inline]
-    pub(super) fn stamp(&mut self, reply: &mut Vec<u8>) {
+    pub(super) fn sequence_number(&mut self, reply: &mut Vec<u8>) {
         if carried::is_wrapped(reply) {
-            self.stamp_wrapped(reply);
+            self.number_wrapped(reply);
         }
     }
 
     #[cold]
-    fn stamp_wrapped(&mut self, reply: &mut Vec<u8>) {
+    fn number_wrapped(&mut self, reply: &mut Vec<u8>) {
         let Some((list, _)) = carried::split(reply) else { return };
-        if let Some(stamp) = reports::sequence(list).and_then(|sequence| self.next_stamp(sequence)) {
-            self.take_stamp(stamp, reports::channel_classes(list));
+        if let Some(sequence_number) =
+            reports::sequence(list).and_then(|sequence| self.next_sequence_number(sequence))
+        {
+            self.take_sequence_number(sequence_number, reports::channel_classes(list));
             let mut encoded = Vec::new();
-            stamp.encode(&mut encoded);
-            reports::add_stamps(reply, &encoded);
+            sequence_number.encode(&mut encoded);
+            reports::add_sequence_numbers(reply, &encoded);
         }
     }
 
     /// Records a run that has published to these classes of channels.
-    fn take_stamp(&mut self, stamp: Stamp, classes: u64) {
-        self.last_numbers.0.insert(stamp.sequence, stamp.number);
+    fn take_sequence_number(&mut self, sequence_number: SequenceNumber, classes: u64) {
+        self.last_numbers.0.insert(sequence_number.sequence, sequence_number.number);
         if self.rules.keeps_unconfirmed_runs() {
-            self.unconfirmed_runs.add(stamp, classes, self.index);
+            self.unconfirmed_runs.add(sequence_number, classes, self.index);
         }
     }
 
-    /// Applies `ConfirmStamps`, which may be repeated.
+    /// Applies `ConfirmSequenceNumbers`, which may be repeated.
     #[cold]
-    pub(super) fn confirm_stamps(&mut self, args: &[&[u8]], reply: &mut ReplyWriter<'_>) {
+    pub(super) fn confirm_sequence_numbers(&mut self, args: &[&[u8]], reply: &mut ReplyWriter<'_>) {
         let slots = self.store.first_slot()..=self.store.last_slot();
         let mut are_all_own = true;
-        for stamp in args.iter().flat_map(|stamps| Stamp::decode_all(stamps)) {
-            self.unconfirmed_runs.confirm(stamp);
-            are_all_own &= slots.contains(&stamp.sequence.slot().0);
+        for sequence_number in
+            args.iter().flat_map(|sequence_numbers| SequenceNumber::decode_all(sequence_numbers))
+        {
+            self.unconfirmed_runs.confirm(sequence_number);
+            are_all_own &= slots.contains(&sequence_number.sequence.slot().0);
         }
-        // The hub has grouped the stamps before a split, and must do so again.
+        // The hub has grouped the sequence numbers before a split, and must do so again.
         if are_all_own { reply.ok() } else { reply.error(OTHER_PARTITION) }
     }
 
@@ -103,41 +107,42 @@ impl PartitionMachine {
         self.unconfirmed_runs.lost_up_to(index)
     }
 
-    /// Answers `NextStamps`. Nobody else can take these stamps while the sender holds their slots.
+    /// Answers `NextSequenceNumbers`. Nobody else can take these sequence numbers while the sender holds their slots.
     #[cold]
-    pub(super) fn read_next_stamps(&self, sequences: &[u8], out: &mut Vec<u8>) {
-        out.push(NEXT_STAMPS);
+    pub(super) fn read_next_sequence_numbers(&self, sequences: &[u8], out: &mut Vec<u8>) {
+        out.push(NEXT_SEQUENCE_NUMBERS);
         let sequences = sequences.as_chunks().0.iter().take(u16::MAX.into());
-        let stamps = sequences.filter_map(|bytes| self.next_stamp(Sequence(u16::from_le_bytes(*bytes))));
-        stamps.for_each(|stamp| stamp.encode(out));
+        let sequence_numbers =
+            sequences.filter_map(|bytes| self.next_sequence_number(Sequence(u16::from_le_bytes(*bytes))));
+        sequence_numbers.for_each(|sequence_number| sequence_number.encode(out));
     }
 
-    /// Applies the `UseStamps` with which the writes of a committed transaction may begin, and returns the other writes.
-    pub(super) fn use_stamps<'a>(&mut self, writes: Writes<'a>) -> Writes<'a> {
+    /// Applies the `UseSequenceNumbers` with which the writes of a committed transaction may begin, and returns the other writes.
+    pub(super) fn use_sequence_numbers<'a>(&mut self, writes: Writes<'a>) -> Writes<'a> {
         let mut rest = writes;
         if let Some(WriteSource::Command(command)) = rest.next().map(|write| write.source)
-            && command.starts_with(&(Command::UseStamps as u16).to_le_bytes())
+            && command.starts_with(&(Command::UseSequenceNumbers as u16).to_le_bytes())
             && self.rules.orders_messages()
             && let Some((.., args)) = parse(command)
         {
             // Only the proxy knows the channels.
             args.iter()
-                .flat_map(|stamps| Stamp::decode_all(stamps))
-                .for_each(|stamp| self.take_stamp(stamp, u64::MAX));
+                .flat_map(|sequence_numbers| SequenceNumber::decode_all(sequence_numbers))
+                .for_each(|sequence_number| self.take_sequence_number(sequence_number, u64::MAX));
             return rest;
         }
         writes
     }
 
     /// `None` while the partition's snapshots could not store the number. A proxy may learn of the level earlier.
-    fn next_stamp(&self, sequence: Sequence) -> Option<Stamp> {
+    fn next_sequence_number(&self, sequence: Sequence) -> Option<SequenceNumber> {
         let last = self.last_numbers.0.get(&sequence).copied().unwrap_or(0);
         let now_us = self.log_time_ms.saturating_mul(1000).min(TIME_MAX);
         let incarnation = (self.index >> INCARNATION_SHIFT).min(INCARNATION_MAX);
         // The hub of a confirmed run may have ended, and a new leader of the last partition would wait for that run in vain.
         let is_awaited = now_us < time_us(last) + AWAITED_US
             && (!self.rules.keeps_unconfirmed_runs() || self.unconfirmed_runs.has(sequence, last));
-        self.rules.orders_messages().then(|| Stamp {
+        self.rules.orders_messages().then(|| SequenceNumber {
             sequence,
             previous: if is_awaited { last } else { 0 },
             number: last.saturating_add(1).max(incarnation << TIME_BITS | now_us),

@@ -1,7 +1,7 @@
-//! Gets the stamps for a transaction that publishes, between its last `Try` and its `Commit`.
+//! Gets the sequence numbers for a transaction that publishes, between its last `Try` and its `Commit`.
 //!
-//! The attempt holds whole slots, so their next stamps cannot change. It reads them, and commits their use with its writes.
-//! So an aborted attempt leaves no gap, and the stamps are known even if a finisher or a split completes the attempt.
+//! The attempt holds whole slots, so their next sequence numbers cannot change. It reads them, and commits their use with its writes.
+//! So an aborted attempt leaves no gap, and the sequence numbers are known even if a finisher or a split completes the attempt.
 
 use super::{Attempt, End, Phase, State};
 use crate::transaction::plan::Plan;
@@ -12,7 +12,7 @@ use ringfort_wire::carried;
 use ringfort_wire::carried::reports::{self, Publishes};
 use ringfort_wire::distributed::{Write, WriteSource};
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::{NEXT_STAMPS, Sequence, Stamp};
+use ringfort_wire::{NEXT_SEQUENCE_NUMBERS, Sequence, SequenceNumber};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The members that publish, by their position in their commit group.
@@ -27,7 +27,7 @@ pub(in crate::transaction) struct Publisher {
 }
 
 impl Attempt {
-    /// Puts the flushes that the attempt's reply reports in front of `error`, without its messages and their stamps.
+    /// Puts the flushes that the attempt's reply reports in front of `error`, without its messages and their sequence numbers.
     pub(in crate::transaction) fn add_flushes_to(&self, error: &mut Vec<u8>) {
         let Some((list, _)) = carried::split(&self.reply) else { return };
         let mut flushes = Vec::new();
@@ -37,31 +37,31 @@ impl Attempt {
         carried::wrap(&flushes, error, 0);
     }
 
-    /// Commits an attempt whose reply is known, or first asks for stamps. `publishers` is empty unless it is a group.
-    pub(super) fn stamp_and_commit(
+    /// Commits an attempt whose reply is known, or first asks for sequence numbers. `publishers` is empty unless it is a group.
+    pub(super) fn number_and_commit(
         &mut self,
         mut publishers: Publishers,
         environment: &Environment,
         plan: &mut Plan,
         out: &mut Output,
     ) {
-        plan.stamps.clear();
+        plan.sequence_numbers.clear();
         let of_scripts = carried::split(&self.reply).and_then(|(list, _)| Publishes::of(list));
         if let Some(publishes) = plan.exec_publishes().into_iter().chain(of_scripts).reduce(Publishes::and) {
             publishers.insert(0, Publisher { publishes, slots: None });
         }
         let rules = environment.map.as_ref().map_or(Rules::FIRST, |map| map.rules());
-        publishers.retain(|_, publisher| publisher.publishes.is_stamped(rules));
+        publishers.retain(|_, publisher| publisher.publishes.is_sequenced(rules));
         if !publishers.is_empty() {
-            self.ask_for_stamps(publishers, plan, out);
+            self.ask_for_sequence_numbers(publishers, plan, out);
         }
-        if self.phase != Phase::Stamping {
+        if self.phase != Phase::Sequencing {
             self.begin_phase(Phase::Committing, 0..1, plan, out);
         }
     }
 
     #[cold]
-    fn ask_for_stamps(&mut self, publishers: Publishers, plan: &Plan, out: &mut Output) {
+    fn ask_for_sequence_numbers(&mut self, publishers: Publishers, plan: &Plan, out: &mut Output) {
         let held = plan.held_sequences();
         let sequences_of = |Publisher { publishes, slots }| {
             let used: Vec<_> = match slots {
@@ -70,7 +70,7 @@ impl Attempt {
                 }
                 None => held.iter().copied().collect(),
             };
-            // One stamp is enough to notice the loss of messages that keep no order.
+            // One sequence number is enough to notice the loss of messages that keep no order.
             let count = if publishes == Publishes::Ordered { used.len() } else { 1 };
             used.into_iter().take(count).map(|sequence| publishes.sequence(sequence)).collect()
         };
@@ -83,45 +83,54 @@ impl Attempt {
             }
         }
         for (i, sequences) in by_part {
-            self.phase = Phase::Stamping;
+            self.phase = Phase::Sequencing;
             self.unanswered += 1;
             self.parts[i].state = State::Asked;
-            let step = Command::NextStamps;
+            let step = Command::NextSequenceNumbers;
             let origin = StepOrigin { attempt: self.id.number(), partition: self.parts[i].partition, step };
             out.requests.push((origin, encode(step, &sequences)));
         }
     }
 
-    pub(super) fn stamps_answered(&mut self, i: usize, answer: Option<&[u8]>) -> Result<State, End> {
-        let Some([NEXT_STAMPS, stamps @ ..]) = answer else { return Err(End::Again) };
-        self.parts[i].replies = stamps.to_vec();
+    pub(super) fn sequence_numbers_answered(
+        &mut self,
+        i: usize,
+        answer: Option<&[u8]>,
+    ) -> Result<State, End> {
+        let Some([NEXT_SEQUENCE_NUMBERS, sequence_numbers @ ..]) = answer else { return Err(End::Again) };
+        self.parts[i].replies = sequence_numbers.to_vec();
         Ok(State::Held)
     }
 
-    /// Gives the members their stamps, in their order, and commits.
+    /// Gives the members their sequence numbers, in their order, and commits.
     #[cold]
-    pub(super) fn commit_stamped(&mut self, plan: &mut Plan, out: &mut Output) {
-        let answered = self.parts.iter().flat_map(|part| Stamp::decode_all(&part.replies));
-        let first: BTreeMap<_, _> = answered.map(|stamp| (stamp.sequence, stamp)).collect();
-        let mut last = BTreeMap::<Sequence, Stamp>::new();
+    pub(super) fn commit_sequenced(&mut self, plan: &mut Plan, out: &mut Output) {
+        let answered = self.parts.iter().flat_map(|part| SequenceNumber::decode_all(&part.replies));
+        let first: BTreeMap<_, _> =
+            answered.map(|sequence_number| (sequence_number.sequence, sequence_number)).collect();
+        let mut last = BTreeMap::<Sequence, SequenceNumber>::new();
         for (member, sequences) in core::mem::take(&mut self.publishers) {
-            // A partition that has not reached the feature level gives no stamps.
-            for stamp in sequences.iter().filter_map(|sequence| first.get(sequence)) {
-                let own =
-                    last.entry(stamp.sequence).and_modify(|last| *last = last.following()).or_insert(*stamp);
-                own.encode(plan.stamps.entry(member).or_default());
+            // A partition that has not reached the feature level gives no sequence numbers.
+            for sequence_number in sequences.iter().filter_map(|sequence| first.get(sequence)) {
+                let own = last
+                    .entry(sequence_number.sequence)
+                    .and_modify(|last| *last = last.following())
+                    .or_insert(*sequence_number);
+                own.encode(plan.sequence_numbers.entry(member).or_default());
             }
         }
         for part in self.parts.iter_mut().filter(|part| !part.replies.is_empty()) {
             let (mut used, mut write) = (Vec::new(), Vec::new());
-            // The partition keeps each member's stamp until that member's messages are confirmed.
-            for first in Stamp::decode_all(&part.replies) {
+            // The partition keeps each member's sequence number until that member's messages are confirmed.
+            for first in SequenceNumber::decode_all(&part.replies) {
                 let Some(last) = last.get(&first.sequence) else { continue };
-                let taken =
-                    core::iter::successors(Some(first), |stamp| (stamp != last).then(|| stamp.following()));
-                taken.for_each(|stamp| stamp.encode(&mut used));
+                let taken = core::iter::successors(Some(first), |sequence_number| {
+                    (sequence_number != last).then(|| sequence_number.following())
+                });
+                taken.for_each(|sequence_number| sequence_number.encode(&mut used));
             }
-            Write::new(0, None, WriteSource::Command(&encode(Command::UseStamps, &used))).encode(&mut write);
+            Write::new(0, None, WriteSource::Command(&encode(Command::UseSequenceNumbers, &used)))
+                .encode(&mut write);
             self.writes_bytes += write.len();
             part.writes.splice(..0, write);
         }
