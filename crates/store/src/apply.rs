@@ -162,7 +162,7 @@ impl Store {
     #[inline]
     pub(crate) fn prepare(&mut self, ctx: &ApplyContext, command: Command, args: &[&[u8]]) {
         self.usage.log_time_ms = ctx.log_time_ms;
-        self.stamp = ctx.seed;
+        self.value_version = ctx.seed;
         self.changes.cause = Cause::Command(command);
         self.changes.count.begin_command();
         if !self.garbage.is_empty() {

@@ -84,7 +84,7 @@ pub struct Store {
     is_importing: bool,
     import_places: import_places::ImportPlaces,
     /// Seed of the operation that is being applied. It becomes the version of the large collections that it changes.
-    pub(crate) stamp: u64,
+    pub(crate) value_version: u64,
     databases: Databases,
     /// Sums over all databases.
     totals: Totals,
@@ -149,7 +149,7 @@ impl Store {
             rules: Rules::NEWEST,
             is_importing: false,
             import_places: Default::default(),
-            stamp: 0,
+            value_version: 0,
             databases: Databases::new(slots),
             totals: Totals::default(),
             usage: Usage::default(),

@@ -591,10 +591,10 @@ impl<'a> Record<'a> {
 
     /// A number that changes whenever the value or the expiry does. Eviction is conditional on it.
     pub(crate) fn version(self, database: u8) -> u64 {
-        // Hashing a large collection would take too long, so its stamp stands in for its content.
+        // Hashing a large collection would take too long, so its version stands in for its content.
         let Some(large) = self.large() else { return self.digest(database) };
         let expiry = self.expires_at_ms().map_or(0, |at| XxHash3_64::oneshot(&at.to_le_bytes()));
-        large.stamp ^ expiry
+        large.value_version ^ expiry
     }
 
     /// The record's contribution to the store's digest.

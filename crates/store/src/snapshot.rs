@@ -23,7 +23,7 @@
 //! | | then | 0 or 1 | database, if it is not 0 |
 //! | | then | k | key |
 //! | | then | v | value: a flat one, or a [compact collection](crate::types::compact) |
-//! | | then | 0 or 8 | only for a large collection: its stamp, followed by its [parts](parts) |
+//! | | then | 0 or 8 | only for a large collection: its version, followed by its [parts](parts) |
 //! | end | 0 | 2 | [`END`], which is not a valid slot |
 //! | | 2 | 8 | number of records |
 //! | | 10 | 8 | digest of the content, as [`Store::digest`] |
@@ -312,7 +312,7 @@ impl Snapshot {
                 self.digest = self.digest.wrapping_add(record.digest(database));
                 continue;
             };
-            out.extend_from_slice(&large.stamp.to_le_bytes());
+            out.extend_from_slice(&large.value_version.to_le_bytes());
             let mut parts = PartsWriter::new(named, large);
             if large.body.sum().bytes < LARGE_BYTES_MIN {
                 let digest = core::iter::repeat_with(|| parts.write(out)).find_map(|digest| digest);

@@ -41,7 +41,8 @@ impl Store {
         let store = self.new_scratch();
         self.begin_task(&all_args, reply, async move |host, call| {
             let (args, copied_keys) = call.args.split_at(args_len);
-            let mut scratch = Scratch { store, host, ctx, steps, stamps: BTreeMap::new(), counted_work: 0 };
+            let mut scratch =
+                Scratch { store, host, ctx, steps, value_versions: BTreeMap::new(), counted_work: 0 };
             let done = scratch.run(command, args, copied_keys, call).await;
             host.borrow_mut().discard_scratch(scratch.store);
             done
@@ -56,8 +57,8 @@ struct Scratch<'a> {
     ctx: ApplyContext,
     /// Steps per slice.
     steps: usize,
-    /// All keys that were looked for, each with the stamp that it had if it is a large collection.
-    stamps: BTreeMap<Name<'a>, Option<u64>>,
+    /// All keys that were looked for, each with the version that it had if it is a large collection.
+    value_versions: BTreeMap<Name<'a>, Option<u64>>,
     /// The work of `store` that has been added to that of the whole command.
     counted_work: usize,
 }
@@ -117,19 +118,19 @@ impl<'a> Scratch<'a> {
             let first_expiry = record.expires_at_ms().into_iter().chain(record.field_expiry()).min();
             self.ctx.log_time_ms = first_expiry.unwrap_or(0).saturating_sub(1);
         }
-        self.stamps.insert(name, stamp_of(record));
+        self.value_versions.insert(name, value_version_of(record));
         pace.spend(SEARCH + self.take_work()).await;
         Ok(())
     }
 
     /// Shares a key of the host, unless it is a copied key or was added before.
     fn add_own_key(&mut self, name: Name<'a>) -> Result<(), CommandError> {
-        let Entry::Vacant(stamp) = self.stamps.entry(name) else { return Ok(()) };
+        let Entry::Vacant(value_version) = self.value_versions.entry(name) else { return Ok(()) };
         let host = self.host.borrow();
         host.count_key(name.key);
         let record = host.find(host.locate(name)?, name.key);
         let record = record.filter(|record| !record.is_expired(host.expiry_time_ms()));
-        stamp.insert(stamp_of(record));
+        value_version.insert(value_version_of(record));
         if let Some(record) = record {
             host.count_use(record);
             let place = self.store.locate(name)?;
@@ -184,9 +185,10 @@ impl<'a> Scratch<'a> {
             });
             changed[index].1.push(encode_event(change));
         }
-        // XREADGROUP changes a stream without an event, but gives it a new stamp.
-        for (name, stamp) in &self.stamps {
-            if !indexes.contains_key(name) && stamp_of(self.store.record_of(*name)) != *stamp {
+        // XREADGROUP changes a stream without an event, but gives it a new version.
+        for (name, value_version) in &self.value_versions {
+            if !indexes.contains_key(name) && value_version_of(self.store.record_of(*name)) != *value_version
+            {
                 changed.push((*name, Vec::new()));
             }
         }
@@ -217,6 +219,6 @@ pub(super) fn names_of<'a>(command: Command, args: &[&'a [u8]], store: &Store) -
     names
 }
 
-fn stamp_of(record: Option<Record<'_>>) -> Option<u64> {
-    Some(record?.large()?.stamp)
+fn value_version_of(record: Option<Record<'_>>) -> Option<u64> {
+    Some(record?.large()?.value_version)
 }

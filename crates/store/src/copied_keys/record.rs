@@ -38,7 +38,7 @@ pub(super) fn write_start(
     }
     out.reserve(bytes);
     match record.large() {
-        Some(large) => out.extend_from_slice(&large.stamp.to_le_bytes()),
+        Some(large) => out.extend_from_slice(&large.value_version.to_le_bytes()),
         None => out.extend_from_slice(record.stored()),
     }
     Ok(())
@@ -98,10 +98,12 @@ impl DecodedRecord {
             return Ok(None);
         }
         pace.expect(bytes.len() / BYTES_PER_STEP).await;
-        let ParsedRecord { kind, expires_at_ms, value, stamp, len, .. } =
+        let ParsedRecord { kind, expires_at_ms, value, value_version, len, .. } =
             ParsedRecord::parse(bytes)?.filter(|parsed| parsed.name == NO_NAME).ok_or(Malformed)?;
-        let value = match stamp {
-            Some(stamp) => DecodedValue::Large(read_parts(kind, stamp, &bytes[len..], pace).await?),
+        let value = match value_version {
+            Some(value_version) => {
+                DecodedValue::Large(read_parts(kind, value_version, &bytes[len..], pace).await?)
+            }
             None if len == bytes.len() => {
                 match kind {
                     // A document may have millions of nodes, too many for one slice.
@@ -141,14 +143,19 @@ impl DecodedRecord {
 }
 
 /// Builds a large collection from all of `bytes`.
-async fn read_parts(kind: Kind, stamp: u64, mut bytes: &[u8], pace: &mut Pace) -> Result<Large, Malformed> {
+async fn read_parts(
+    kind: Kind,
+    value_version: u64,
+    mut bytes: &[u8],
+    pace: &mut Pace,
+) -> Result<Large, Malformed> {
     // The entries arrive in order and are appended, but a sorted set also inserts each into its second tree.
     let entry_steps = match kind {
         Kind::List => 2,
         Kind::SortedSet => CHANGE,
         _ => SEARCH / 2,
     };
-    let mut reader = PartsReader::new(NO_NAME, kind, None, stamp)?;
+    let mut reader = PartsReader::new(NO_NAME, kind, None, value_version)?;
     loop {
         let (head, rest) = bytes.split_first_chunk().ok_or(Malformed)?;
         let (part, rest) = rest.split_at_checked(PartsReader::part_len(*head)?).ok_or(Malformed)?;

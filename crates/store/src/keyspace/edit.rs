@@ -218,7 +218,13 @@ impl Store {
                 self.keep(Form::Compact(run));
             }
             Form::Large(body) => {
-                self.put_large(place, at, key, Large { stamp: self.stamp, body }, expires_at_ms);
+                self.put_large(
+                    place,
+                    at,
+                    key,
+                    Large { value_version: self.value_version, body },
+                    expires_at_ms,
+                );
             }
         }
     }

@@ -43,8 +43,14 @@ impl Store {
     /// collections are shared, and copied on write.
     pub(crate) fn share_record(&mut self, place: KeyPlace, record: Record<'_>) {
         let (name, expires_at_ms) = (place.name(record.key()), record.expires_at_ms());
-        if let Some(Large { stamp, body }) = record.large() {
-            self.put_large(place, None, name.key, Large { stamp: *stamp, body: body.share() }, expires_at_ms);
+        if let Some(Large { value_version, body }) = record.large() {
+            self.put_large(
+                place,
+                None,
+                name.key,
+                Large { value_version: *value_version, body: body.share() },
+                expires_at_ms,
+            );
         } else if let Some(body) = record.shared_body() {
             let table = self.databases.table_of(place);
             let stripe = self.databases.open(place);

@@ -98,7 +98,7 @@ impl Store {
         if !change(&mut large.body) {
             return;
         }
-        large.stamp = self.stamp;
+        large.value_version = self.value_version;
         let new_bytes = large.logical_bytes();
         if timed_before != 0 || large.timed_hash().is_some() {
             self.counters.expiries.timed_fields_added +=
@@ -115,7 +115,7 @@ impl Store {
         let expires_at_ms = record.expires_at_ms();
         if let Some(large) = record.large() {
             // The copy shares the source's tree, which is copied on write.
-            let large = Large { stamp: self.stamp, body: large.body.share() };
+            let large = Large { value_version: self.value_version, body: large.body.share() };
             return self.put_large(to, self.find_at(to, target), target, large, expires_at_ms);
         }
         let (kind, value) = (record.kind(), record.stored().to_vec());

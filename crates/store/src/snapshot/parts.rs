@@ -46,14 +46,15 @@ impl PartsWriter {
     /// Shares the large collection of a record, so that later writes to the key do not affect the writer.
     pub(crate) fn new(named: NamedRecord<'_>, large: &Large) -> Self {
         let digest_seed = digest_seed(named.name(), named.record.kind(), named.record.expires_at_ms());
-        let large = Large { stamp: large.stamp, body: large.body.share() };
+        let large = Large { value_version: large.value_version, body: large.body.share() };
         Self { large, digest_seed, digest: None, next: 0 }
     }
 
     /// Appends the next part. After the final, empty part, returns the record's contribution to the digest.
     pub(crate) fn write(&mut self, out: &mut Vec<u8>) -> Option<u64> {
-        let digest =
-            self.digest.get_or_insert_with(|| Box::new(Digest::new(self.digest_seed, self.large.stamp)));
+        let digest = self
+            .digest
+            .get_or_insert_with(|| Box::new(Digest::new(self.digest_seed, self.large.value_version)));
         let start = out.len() + PART_HEAD_BYTES;
         out.extend_from_slice(&[0; PART_HEAD_BYTES]);
         let entries = self.large.body.write_entries(self.next, PART_BYTES_MAX, out);
@@ -76,7 +77,7 @@ pub(crate) struct PartsReader {
     key: Vec<u8>,
     database: u8,
     expires_at_ms: Option<u64>,
-    stamp: u64,
+    value_version: u64,
     digest: Digest,
     entries: Entries,
 }
@@ -110,7 +111,7 @@ impl PartsReader {
         name: Name<'_>,
         kind: Kind,
         expires_at_ms: Option<u64>,
-        stamp: u64,
+        value_version: u64,
     ) -> Result<Self, Malformed> {
         let entries = match kind {
             Kind::Set => Entries::Set(Builder::default()),
@@ -120,9 +121,9 @@ impl PartsReader {
             Kind::Stream => Entries::Stream(Box::default()),
             Kind::String | Kind::Integers | Kind::Lock | Kind::Json | Kind::Bloom => return Err(Malformed),
         };
-        let digest = Digest::new(digest_seed(name, kind, expires_at_ms), stamp);
+        let digest = Digest::new(digest_seed(name, kind, expires_at_ms), value_version);
         let Name { key, database } = name;
-        Ok(Self { key: key.to_vec(), database, expires_at_ms, stamp, digest, entries })
+        Ok(Self { key: key.to_vec(), database, expires_at_ms, value_version, digest, entries })
     }
 
     /// Decodes the length field of a part.
@@ -195,6 +196,6 @@ impl PartsReader {
         if body.sum().len == 0 {
             return Err(Malformed);
         }
-        Ok((self.key, Large { stamp: self.stamp, body }, self.digest.finish()))
+        Ok((self.key, Large { value_version: self.value_version, body }, self.digest.finish()))
     }
 }

@@ -15,10 +15,10 @@ pub(crate) struct ParsedRecord<'a> {
     pub(crate) name: Name<'a>,
     pub(crate) kind: Kind,
     pub(crate) expires_at_ms: Option<u64>,
-    /// A string or a compact collection, which the caller must [check](Kind::check). Empty if there is a stamp.
+    /// A string or a compact collection, which the caller must [check](Kind::check). Empty if there is a version.
     pub(crate) value: &'a [u8],
-    /// The stamp of a large collection, whose parts follow.
-    pub(crate) stamp: Option<u64>,
+    /// The version of a large collection, whose parts follow.
+    pub(crate) value_version: Option<u64>,
     /// The number of bytes that were parsed.
     pub(crate) len: usize,
 }
@@ -48,19 +48,19 @@ impl<'a> ParsedRecord<'a> {
         }
         let expiry_len = if flags & EXPIRES == 0 { 0 } else { 8 };
         let database_len = usize::from(flags & IN_DATABASE != 0);
-        let stamp_len = if is_in_parts { STAMP_BYTES } else { 0 };
-        let len = head_len + expiry_len + database_len + key_len + value_len + stamp_len;
+        let value_version_len = if is_in_parts { STAMP_BYTES } else { 0 };
+        let len = head_len + expiry_len + database_len + key_len + value_len + value_version_len;
         let Some(body) = bytes.get(head_len..len) else { return Ok(None) };
         let (expiry, body) = body.split_at(expiry_len);
         let (database, body) = body.split_at(database_len);
         let (key, body) = body.split_at(key_len);
-        let (value, stamp) = body.split_at(value_len);
-        let [expires_at_ms, stamp] =
-            [expiry, stamp].map(|field| field.first_chunk().map(|b| u64::from_le_bytes(*b)));
+        let (value, value_version) = body.split_at(value_len);
+        let [expires_at_ms, value_version] =
+            [expiry, value_version].map(|field| field.first_chunk().map(|b| u64::from_le_bytes(*b)));
         if database == [0] || expires_at_ms.is_some_and(|at| at > EXPIRY_MS_MAX) {
             return Err(Malformed);
         }
         let name = Name { key, database: database.first().copied().unwrap_or(0) };
-        Ok(Some(Self { name, kind, expires_at_ms, value, stamp, len }))
+        Ok(Some(Self { name, kind, expires_at_ms, value, value_version, len }))
     }
 }

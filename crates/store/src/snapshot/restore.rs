@@ -223,7 +223,7 @@ impl Restorer {
         if self.old_format.zip(bytes.first()).is_some_and(|(format, flags)| !format.allows_flags(*flags)) {
             return Err(invalid);
         }
-        let Some(ParsedRecord { name, kind, expires_at_ms, value, stamp, len }) =
+        let Some(ParsedRecord { name, kind, expires_at_ms, value, value_version, len }) =
             ParsedRecord::parse(bytes).map_err(|_| invalid.clone())?
         else {
             return Ok(None);
@@ -243,9 +243,9 @@ impl Restorer {
             self.store.reserve(place, left);
         }
         self.state = if left == 1 { State::Block } else { State::Records { slot, left: left - 1 } };
-        match stamp {
-            Some(stamp) => {
-                let parts = PartsReader::new(name, kind, expires_at_ms, stamp);
+        match value_version {
+            Some(value_version) => {
+                let parts = PartsReader::new(name, kind, expires_at_ms, value_version);
                 self.parts = Some((slot, Box::new(parts.map_err(|_| invalid)?)));
             }
             None => {
@@ -381,7 +381,13 @@ mod tests {
         };
         store.edit(place, compact, fill).unwrap();
         let place = store.locate(Name::of_first(large)).unwrap();
-        store.put_large(place, None, large, Large { stamp: 7, body: Body::List(items.finish()) }, Some(9));
+        store.put_large(
+            place,
+            None,
+            large,
+            Large { value_version: 7, body: Body::List(items.finish()) },
+            Some(9),
+        );
     }
 
     fn restore(bytes: &[u8]) -> Result<Store, RestoreError> {
@@ -474,8 +480,8 @@ mod tests {
         assert!(!with(3, 10, &[2, 0, 1, b'y', 1, b'1', 1, b'x', 1, b'1']));
         assert!(!with(3, 10, &[2, 0, 1, b'x', 1, b'1', 1, b'x', 1, b'2']));
         // Large collections: empty, one entry, a duplicate, an overlong part. Strings and integer sets are never large.
-        let stamp = [7; 8];
-        let parts = |kind, parts: &[u8]| with(IN_PARTS | kind, 0, &[&stamp, parts].concat());
+        let value_version = [7; 8];
+        let parts = |kind, parts: &[u8]| with(IN_PARTS | kind, 0, &[&value_version, parts].concat());
         assert!(!parts(2, &[0, 0, 0, 0]));
         assert!(parts(2, &[2, 0, 0, 0, 1, b'x', 0, 0, 0, 0]));
         assert!(!parts(2, &[4, 0, 0, 0, 1, b'x', 1, b'x']));

@@ -31,7 +31,13 @@ impl Store {
     /// Stores a stream under a key that does not exist yet, and records `event`.
     pub(crate) fn put_stream(&mut self, place: KeyPlace, key: &[u8], stream: Stream, event: Event) {
         self.changes.cause = Cause::Event(event);
-        self.put_large(place, None, key, Large { stamp: self.stamp, body: stream.into_body() }, None);
+        self.put_large(
+            place,
+            None,
+            key,
+            Large { value_version: self.value_version, body: stream.into_body() },
+            None,
+        );
     }
 
     /// Calls `change` on the stream at `at`; `None` if the record is not a stream. The caller records the keyspace

@@ -45,7 +45,7 @@ pub(crate) type LargeSlab = Slab<Box<Large>>;
 pub(crate) struct Large {
     /// The seed of the last operation that changed the collection. It serves as a version, because no two operations
     /// have the same seed.
-    pub(crate) stamp: u64,
+    pub(crate) value_version: u64,
     pub(crate) body: Body,
 }
 
@@ -66,9 +66,9 @@ impl Default for Body {
 }
 
 impl Large {
-    /// Copies the collection with its stamp, in O(1); see [`Body::share`].
+    /// Copies the collection with its version, in O(1); see [`Body::share`].
     pub(crate) fn share(&self) -> Self {
-        Self { stamp: self.stamp, body: self.body.share() }
+        Self { value_version: self.value_version, body: self.body.share() }
     }
 
     /// The logical size in bytes, not counting the record.
@@ -102,7 +102,7 @@ impl Large {
 
     /// The contribution of the collection's record to the store's digest. O(bytes).
     pub(crate) fn digest(&self, name: Name<'_>, expires_at_ms: Option<u64>) -> u64 {
-        let mut digest = Digest::new(digest_seed(name, self.body.kind(), expires_at_ms), self.stamp);
+        let mut digest = Digest::new(digest_seed(name, self.body.kind(), expires_at_ms), self.value_version);
         let (mut written, mut elements) = (0, Vec::new());
         loop {
             elements.clear();
@@ -232,9 +232,9 @@ pub(crate) struct Digest(XxHash3_64);
 
 impl Digest {
     /// Starts a digest with everything but the entries; see [`digest_seed`].
-    pub(crate) fn new(seed: u64, stamp: u64) -> Self {
+    pub(crate) fn new(seed: u64, value_version: u64) -> Self {
         let mut hasher = XxHash3_64::with_seed(seed);
-        hasher.write(&stamp.to_le_bytes());
+        hasher.write(&value_version.to_le_bytes());
         Self(hasher)
     }
 

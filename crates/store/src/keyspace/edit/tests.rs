@@ -333,7 +333,7 @@ impl Replica {
     /// Executes a logged operation, and returns its reply followed by the key's content.
     fn apply(&mut self, ctx: &ApplyContext, op: &Op) -> String {
         let store = &mut self.store;
-        (store.usage.log_time_ms, store.stamp) = (ctx.log_time_ms, ctx.seed);
+        (store.usage.log_time_ms, store.value_version) = (ctx.log_time_ms, ctx.seed);
         let words = |first: usize, n: usize| (first..first + n).map(|n| word(n % WORDS_LEN));
         let (key, reply) = match op {
             Op::SetFields { key, first, n, value } => {

@@ -6,7 +6,7 @@
 //! Of a long flat value that was changed in place, the draft has only the changed parts.
 //!
 //! # Invariants
-//! - An installed key is exactly what was captured: its encoding, its stamp and its expiries.
+//! - An installed key is exactly what was captured: its encoding, its version and its expiries.
 //! - A run must install a drafted key before it touches that key, and the [marks](super::marks) before any key.
 //! - Between two runs, nothing changes a key that the draft has.
 //! - A run that flushes or swaps a database has no other command.

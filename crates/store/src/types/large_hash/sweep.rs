@@ -65,7 +65,7 @@ impl Store {
         let (Some(large), Some(hash)) = (record.large(), record.timed_hash()) else { return false };
         let due @ 1.. = hash.due_len(now_ms) else { return false };
         let bytes_before = self.logical_bytes();
-        let (is_fully_expired, version, mark) = (due == hash.sum().len, large.stamp, record.mark());
+        let (is_fully_expired, version, mark) = (due == hash.sum().len, large.value_version, record.mark());
         self.changes.push(Event::HExpired, place.name(key));
         let len = if is_fully_expired { due } else { due.min(SWEPT_MAX) };
         self.counters.expiries.expired_fields += len;
@@ -75,15 +75,15 @@ impl Store {
             self.changes.of_command.forget_last();
             return true;
         }
-        // A sweep is neither a use nor a new version, so keep the mark and the stamp. `self.stamp` would differ between
+        // A sweep is neither a use nor a new version, so keep the mark and the version. `self.value_version` would differ between
         // replicas: one that was restored from a snapshot does not know the last command's seed.
-        let stamp = core::mem::replace(&mut self.stamp, version);
+        let value_version = core::mem::replace(&mut self.value_version, version);
         self.update_large(place, at, |body| {
             let Body::Hash(hash) = body else { return false };
             hash.remove_first(len);
             true
         });
-        self.stamp = stamp;
+        self.value_version = value_version;
         self.record(place, at).set_mark(mark);
         self.count_work(len as usize * SWEPT_STEPS);
         self.count_bytes(bytes_before.saturating_sub(self.logical_bytes()) as usize);
