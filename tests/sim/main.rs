@@ -225,7 +225,7 @@ fn seeds() {
         ("a pipeline that kept its order", |report| report.pipelines.answered),
         ("a script or transaction that a limit ended", |report| report.undone_runs),
         ("a snapshot with holds that was sent", |report| report.distributed.snapshots),
-        ("a draft that was lost", |report| report.distributed.lost_drafts),
+        ("an overlay that was lost", |report| report.distributed.lost_overlays),
         ("a key that KEYS found within a transaction", |report| report.distributed.searches),
     ];
     run_until_seen(variable("FIRST").unwrap_or(0).., SEEDS, &events);

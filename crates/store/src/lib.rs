@@ -9,7 +9,7 @@
 //! - [`Store::apply_begin`] and [`Store::read_begin`] return a [`Task`] if a command must be spread over several
 //!   turns.
 //! - [`Store::undo_begin`] opens an undo log, with which several commands are kept or taken back together.
-//! - [`Store::draft_capture`] keeps what is about to be taken back in a [`Draft`], for later commands of its transaction.
+//! - [`Store::overlay_capture`] keeps what is about to be taken back in a [`Overlay`], for later commands of its transaction.
 //! - [`Store::due`] finds expired keys for the leader to propose, and [`Store::expire`] applies their deletion.
 //! - [`Store::victims`] chooses keys to evict for the leader to propose, and [`Store::evict`] applies their deletion.
 //! - [`Store::track`] and [`Store::has_changed`] report whether a key has changed since a log index, for WATCH.
@@ -72,7 +72,7 @@ pub use keyspace::largest::{LargestKeys, SizeCursor, SizedKey, SizedSlot};
 pub use keyspace::lookups::Lookups;
 pub use keyspace::moment::{Moment, named_keys, remove_due};
 pub use keyspace::poppable::Poppable;
-pub use keyspace::undo::{Draft, DraftCursor};
+pub use keyspace::undo::{Overlay, OverlayCursor};
 pub use keyspace::watch_versions::expiry::{has_expiry_changed, track_expiry};
 pub use keyspace::{KeyLocation, PrefetchStage, Store};
 pub use prefetch::prefetch;

@@ -5,7 +5,7 @@
 //! function needs something from outside, it leaves a [`Request`] and returns to its [`Execution`]. The
 //! [attempt](super::attempt) sends the request, and resumes the function with the answers.
 //!
-//! Nothing is written before the function has ended, because each `Try` changes only a leader's draft. So an execution can
+//! Nothing is written before the function has ended, because each `Try` changes only a leader's overlay. So an execution can
 //! be dropped at any point.
 
 mod all_keys;
@@ -60,7 +60,7 @@ pub(super) enum Stop {
     /// The client gets this error reply.
     Refused(Vec<u8>),
     WatchedKeyChanged,
-    /// A hold or its draft is lost, or a partition is not serving. Another attempt may succeed.
+    /// A hold or its overlay is lost, or a partition is not serving. Another attempt may succeed.
     Again,
     /// The next attempt must hold these slots from its start.
     NeedsSlots(Vec<Slot>),

@@ -40,8 +40,8 @@ pub(crate) struct Counts {
     pub(crate) crosses_slots: u64,
     /// Holds that were busy after their attempt had sent a `Try`.
     pub(crate) busy_holds: u64,
-    /// `Try` steps that a leader has refused for want of their draft, although their hold was granted.
-    pub(crate) lost_drafts: u64,
+    /// `Try` steps that a leader has refused for want of their overlay, although their hold was granted.
+    pub(crate) lost_overlays: u64,
     /// `Announce` steps, which only long transactions send.
     pub(crate) announcements: u64,
     /// Elements that have moved between slots.
@@ -98,7 +98,7 @@ struct Attempt {
 pub(crate) struct Logs {
     partitions: Vec<Partition>,
     attempts: BTreeMap<AttemptId, Attempt>,
-    /// The unanswered `Try` steps that need a draft.
+    /// The unanswered `Try` steps that need an overlay.
     tries: BTreeMap<RequestId, (PartitionId, AttemptId)>,
     pub(crate) counts: Counts,
     /// Set in a run with pipelines. A split hands it on to the children.
@@ -368,7 +368,7 @@ impl Logs {
         self.counts.announcements += u64::from(step_of(request.command) == Some(Command::Announce));
         let Ok(Step::Try { id, options, .. }) = Step::decode(request.command) else { return };
         self.attempts.entry(id).or_default().is_tried = true;
-        self.tries.extend((options.draft != 0).then_some((name, (request.partition, id))));
+        self.tries.extend((options.overlay != 0).then_some((name, (request.partition, id))));
     }
 
     /// Shows the observer of pipelines the parts of a proxy's read, each with the partition that it names.
@@ -386,12 +386,12 @@ impl Logs {
         self.pipelines = Some(observer);
     }
 
-    /// Counts a lost draft if the reply to a proxy's request shows one.
+    /// Counts a lost overlay if the reply to a proxy's request shows one.
     pub(crate) fn follow_reply(&mut self, name: RequestId, status: Status<'_>) {
         if let (Some((p, id)), Status::Done(answer)) = (self.tries.remove(&name), status)
             && StepAnswer::decode(answer) == Some(StepAnswer::Lost)
         {
-            self.counts.lost_drafts += u64::from(self.has_hold(p, id));
+            self.counts.lost_overlays += u64::from(self.has_hold(p, id));
         }
     }
 

@@ -115,7 +115,7 @@ impl Workload {
             if rng.one_in(2) {
                 return Request::plain(Action::Unchecked(command));
             }
-            // The checked keys are in other databases, and must come through the draft's mark unharmed.
+            // The checked keys are in other databases, and must come through the overlay's mark unharmed.
             let (before, behind) = (self.draw_actions(rng), self.draw_actions(rng));
             return Request::transaction(
                 before.into_iter().chain([Action::Unchecked(command)]).chain(behind).collect(),

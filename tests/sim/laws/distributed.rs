@@ -103,7 +103,7 @@ pub(crate) fn renewed_holds_live(machine: &PartitionMachine, attempt: AttemptId)
     })
 }
 
-/// Some time after the last fault and the last transaction, a replica has no queue, decision or unanswered step. A draft is
+/// Some time after the last fault and the last transaction, a replica has no queue, decision or unanswered step. An overlay is
 /// part of its hold, so there is none either.
 ///
 /// # Errors

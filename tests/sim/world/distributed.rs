@@ -22,8 +22,8 @@ const STEP_US: u64 = 30_000;
 const STEPS_BETWEEN_STOPS: u64 = 400;
 /// The same in a run with pipelines, which send many more.
 const PIPELINE_STEPS_BETWEEN_STOPS: u64 = 3_000;
-/// One in this many `Try` steps that need a draft is delayed until their partition has another leader.
-const TRIES_PER_LOST_DRAFT: u64 = 16;
+/// One in this many `Try` steps that need an overlay is delayed until their partition has another leader.
+const TRIES_PER_LOST_OVERLAY: u64 = 16;
 /// Time after the last fault within which every request and probe must be answered.
 const ANSWERED_US: u64 = 40 * SECOND;
 /// Time after that within which finishers must have ended everything. A home keeps a decision for 10 s, and counts
@@ -33,7 +33,7 @@ const FINISHED_US: u64 = 25 * SECOND;
 /// What happens before a proxy sends a step.
 enum Stop {
     Proxy,
-    /// The node that has the step's draft stops too.
+    /// The node that has the step's overlay stops too.
     ProxyAndLeader,
 }
 
@@ -246,8 +246,8 @@ impl World {
                 ringfort_wire::request::Request::decode(f.body).ok().filter(|_| f.kind == FrameKind::Request);
             if let Some(step) = request.map(|request| request.command).filter(|step| step_of(step).is_some())
             {
-                if matches!(Step::decode(step), Ok(Step::Try { options, .. }) if options.draft != 0)
-                    && self.rng.one_in(TRIES_PER_LOST_DRAFT)
+                if matches!(Step::decode(step), Ok(Step::Try { options, .. }) if options.overlay != 0)
+                    && self.rng.one_in(TRIES_PER_LOST_OVERLAY)
                 {
                     return Some((len, Stop::ProxyAndLeader));
                 }

@@ -201,7 +201,7 @@ impl Report {
             ("distributed_crosses_slots", self.distributed.crosses_slots),
             ("distributed_busy_holds", self.distributed.busy_holds),
             ("distributed_shared_slots", self.distributed.shared_slots),
-            ("distributed_lost_drafts", self.distributed.lost_drafts),
+            ("distributed_lost_overlays", self.distributed.lost_overlays),
             ("distributed_announcements", self.distributed.announcements),
             ("distributed_moves", self.distributed.moves),
             ("distributed_searches", self.distributed.searches),
@@ -320,7 +320,7 @@ impl Report {
         self.distributed.crosses_slots += other.distributed.crosses_slots;
         self.distributed.busy_holds += other.distributed.busy_holds;
         self.distributed.shared_slots += other.distributed.shared_slots;
-        self.distributed.lost_drafts += other.distributed.lost_drafts;
+        self.distributed.lost_overlays += other.distributed.lost_overlays;
         self.distributed.announcements += other.distributed.announcements;
         self.distributed.moves += other.distributed.moves;
         self.distributed.searches += other.distributed.searches;

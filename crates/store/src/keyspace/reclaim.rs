@@ -1,4 +1,4 @@
-//! Frees flushed tables, deleted large collections, undo logs, drafts and the output of aborted snapshots incrementally.
+//! Frees flushed tables, deleted large collections, undo logs, overlays and the output of aborted snapshots incrementally.
 //!
 //! FLUSHALL of a million keys must not free a hundred megabytes inside one `apply`, and neither must DEL of a set with
 //! a million members. Such garbage is moved here. Each later `apply` frees a little of it, and the worker frees
@@ -12,7 +12,7 @@ use crate::{
         databases::{Database, Stripe},
         relocation::Relocation,
         slots::{RecordPosition, SlotTables},
-        undo::{DiscardedDraft, DiscardedLog},
+        undo::{DiscardedLog, DiscardedOverlay},
     },
     record::arena::DefragMode,
     snapshot::Pending,
@@ -39,7 +39,7 @@ enum Garbage {
     Tables(Box<SlotTables>),
     Output(Pending),
     Log(DiscardedLog),
-    Draft(DiscardedDraft),
+    Overlay(DiscardedOverlay),
     /// The garbage of a discarded scratch store.
     Scratch(Box<Reclaim>),
 }
@@ -94,9 +94,9 @@ impl Reclaim {
         self.queue.push_front(Garbage::Log(log));
     }
 
-    /// Takes a long draft, which is freed as early as an [undo log](Reclaim::push_log).
-    pub(crate) fn push_draft(&mut self, draft: DiscardedDraft) {
-        self.queue.push_front(Garbage::Draft(draft));
+    /// Takes a long overlay, which is freed as early as an [undo log](Reclaim::push_log).
+    pub(crate) fn push_overlay(&mut self, overlay: DiscardedOverlay) {
+        self.queue.push_front(Garbage::Overlay(overlay));
     }
 
     /// Takes over the garbage of a scratch store.
@@ -137,11 +137,11 @@ impl Reclaim {
         self.step_queue(left.div_ceil(IDLE_LEAVES))
     }
 
-    /// Frees up to `max` pieces of the newest undo log or draft, if there is one. Returns whether some of it remains.
+    /// Frees up to `max` pieces of the newest undo log or overlay, if there is one. Returns whether some of it remains.
     fn step_log(&mut self, max: usize) -> bool {
         let is_left = match self.queue.front_mut() {
             Some(Garbage::Log(log)) => log.free_step(max, &mut self.larges),
-            Some(Garbage::Draft(draft)) => draft.free_step(max, &mut self.larges),
+            Some(Garbage::Overlay(overlay)) => overlay.free_step(max, &mut self.larges),
             _ => return false,
         };
         if !is_left {
@@ -164,7 +164,7 @@ impl Reclaim {
             Some(Garbage::Tables(tables)) => !tables.free_step(max),
             Some(Garbage::Output(output)) => !output.free_step(max, &mut self.larges),
             Some(Garbage::Log(log)) => !log.free_step(max, &mut self.larges),
-            Some(Garbage::Draft(draft)) => !draft.free_step(max, &mut self.larges),
+            Some(Garbage::Overlay(overlay)) => !overlay.free_step(max, &mut self.larges),
             Some(Garbage::Scratch(garbage)) => !garbage.step(max),
             None => false,
         };

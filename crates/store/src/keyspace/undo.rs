@@ -16,9 +16,9 @@
 //! - [`Store::undo_bytes`] depends only on the finished commands and the replicated state.
 
 mod databases;
-mod draft;
 mod log;
 mod marks;
+mod overlay;
 mod save;
 #[cfg(test)]
 mod tests;
@@ -30,10 +30,10 @@ use crate::{
     task::LOOKUP,
 };
 use databases::MovedDatabases;
-pub(crate) use draft::DiscardedDraft;
-pub use draft::{Draft, DraftCursor};
 pub(crate) use log::DiscardedLog;
 use log::{Entry, Log, Old};
+pub(crate) use overlay::DiscardedOverlay;
+pub use overlay::{Overlay, OverlayCursor};
 
 /// The undo log of a store. It keeps its small buffers while it is closed.
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ pub(crate) struct Undo {
     log: Log,
     /// `None` until a database is flushed or swapped.
     moved: Option<Box<MovedDatabases>>,
-    /// The flushes and swaps that a [draft](Store::draft_install_marks) has made before the first entry.
+    /// The flushes and swaps that an [overlay](Store::overlay_install_marks) has made before the first entry.
     marked: Option<Box<MovedDatabases>>,
     /// What [`Store::undo_bytes`] returns.
     bytes: usize,
@@ -116,7 +116,7 @@ impl Store {
     #[inline]
     pub fn undo_commit(&mut self) {
         assert!(self.undo.is_recording(), "only a log that records can be committed");
-        debug_assert!(self.undo.marked.is_none(), "a run on a draft is rolled back");
+        debug_assert!(self.undo.marked.is_none(), "a run on an overlay is rolled back");
         self.changes.release();
         self.close_undo();
     }

@@ -8,12 +8,12 @@ const HAS_MOMENT: u8 = 4;
 const MOVES_WITHIN_NODES: u8 = 16;
 const MOVES_BETWEEN_NODES: u8 = 32;
 
-/// The options of a `Try`: number (4), hold (1), draft (4), flags (1), and the transaction's moment (8) if a flag says so.
+/// The options of a `Try`: number (4), hold (1), overlay (4), flags (1), and the transaction's moment (8) if a flag says so.
 ///
 /// A transaction whose commands depend on earlier replies sends several `Try` steps for one hold. The leader keeps the keys
-/// that they have changed in the hold's *draft*. The default describes the only `Try` of an attempt's only hold.
+/// that they have changed in the hold's *overlay*. The default describes the only `Try` of an attempt's only hold.
 ///
-/// KEYS, SCAN, DBSIZE and RANDOMKEY see the draft of the named hold only, which must therefore have all slots whose
+/// KEYS, SCAN, DBSIZE and RANDOMKEY see the overlay of the named hold only, which must therefore have all slots whose
 /// keys they can return.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TryOptions {
@@ -21,9 +21,9 @@ pub struct TryOptions {
     pub number: u32,
     /// The number of the hold whose slots contain all keys of the commands; 0 for the attempt's first granted hold.
     pub hold: u8,
-    /// The number of the last `Try` whose writes the hold's draft must have; 0 if the hold must have no draft.
-    pub draft: u32,
-    /// Whether later `Try` steps see the writes of this one. A `Try` that answers no writes leaves the draft as it is.
+    /// The number of the last `Try` whose writes the hold's overlay must have; 0 if the hold must have no overlay.
+    pub overlay: u32,
+    /// Whether later `Try` steps see the writes of this one. A `Try` that answers no writes leaves the overlay as it is.
     pub keeps_writes: bool,
     /// Whether the commands are executed although memory is full, as those of a script that has already written are.
     pub is_admitted: bool,
@@ -38,8 +38,8 @@ pub struct TryOptions {
 
 impl TryOptions {
     /// The options of a `Try` that keeps nothing, and that full memory can refuse.
-    pub fn new(number: u32, hold: u8, draft: u32) -> Self {
-        Self { number, hold, draft, ..Self::default() }
+    pub fn new(number: u32, hold: u8, overlay: u32) -> Self {
+        Self { number, hold, overlay, ..Self::default() }
     }
 
     /// Sets [`Self::keeps_writes`].
@@ -57,7 +57,7 @@ impl TryOptions {
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.number.to_le_bytes());
         out.push(self.hold);
-        out.extend_from_slice(&self.draft.to_le_bytes());
+        out.extend_from_slice(&self.overlay.to_le_bytes());
         let moves = (u8::from(self.moves_within_nodes) * MOVES_WITHIN_NODES)
             | (u8::from(self.moves_between_nodes) * MOVES_BETWEEN_NODES);
         out.push(

@@ -2,7 +2,7 @@
 //! the writes of those commands, and checks the limits of the whole execution.
 //!
 //! # Invariants
-//! - A slot is in at most one hold, and so has one time and one draft throughout the execution.
+//! - A slot is in at most one hold, and so has one time and one overlay throughout the execution.
 //! - All keys of a tried command lie in one hold.
 
 use super::writes::KeptWrites;
@@ -49,8 +49,8 @@ struct Hold {
     number: u8,
     /// Ascending.
     slots: Vec<Slot>,
-    /// The number of the last `Try` that has changed the hold's draft; 0 if none has.
-    draft: u32,
+    /// The number of the last `Try` that has changed the hold's overlay; 0 if none has.
+    overlay: u32,
 }
 
 /// An encoded command, and the hold of its keys.
@@ -145,7 +145,7 @@ impl Context {
         let (units, bytes) =
             (map.setting_integer(settings::SCRIPT_UNITS).cast_unsigned(), map.script_bytes());
         let first_hold =
-            |Granted { partition, number, slots }| (partition, vec![Hold { number, slots, draft: 0 }]);
+            |Granted { partition, number, slots }| (partition, vec![Hold { number, slots, overlay: 0 }]);
         Self {
             random: Random::new(seed),
             strategy,
@@ -265,7 +265,7 @@ impl Context {
             let wanted: Vec<_> = by_partition.map(|slots| self.next_hold(slots)).collect();
             let numbers = self.request(Request::Hold(wanted.clone())).await?;
             for ((partition, slots), number) in wanted.into_iter().zip(numbers.concat()) {
-                self.holds.entry(partition).or_default().push(Hold { number, slots, draft: 0 });
+                self.holds.entry(partition).or_default().push(Hold { number, slots, overlay: 0 });
             }
         }
         slots.iter().map(|slot| self.hold_of(*slot).ok_or_else(Stop::malformed)).collect()
@@ -286,7 +286,7 @@ impl Context {
         self.home.map(Self::first_hold).ok_or_else(|| Stop::NeedsSlots(vec![Slot(0)]))
     }
 
-    /// Starts the transaction again unless each partition has all its slots in one hold, whose draft then has all writes to
+    /// Starts the transaction again unless each partition has all its slots in one hold, whose overlay then has all writes to
     /// that partition.
     pub(super) fn require_all_slots(&self) -> Result<(), Stop> {
         let first_holds = self.holds.values().flat_map(|holds| holds.first());
@@ -383,7 +383,7 @@ impl Context {
                                 &resolve_writes(writes, &batch.commands).ok_or_else(Stop::malformed)?,
                             )?;
                         } else if let (removals @ [_, ..], _) = split_removals(writes) {
-                            // The replies rest on these removals. The draft needs none: a later `Try` makes them again.
+                            // The replies rest on these removals. The overlay needs none: a later `Try` makes them again.
                             self.writes.add(id.partition, removals)?;
                         }
                         batches.extend(batch.rest.map(|rest| (id, *rest)));
@@ -426,15 +426,15 @@ impl Context {
         if self.strategy.is_of_pipelines || !self.strategy.members.is_empty() {
             CommandBody::mark_batch(&mut exec);
         }
-        let mut options = TryOptions::new(self.last_try, hold.number, hold.draft);
+        let mut options = TryOptions::new(self.last_try, hold.number, hold.overlay);
         options.moves_within_nodes = self.moves_within_nodes == Some(true);
         options.moves_between_nodes = self.moves_within_nodes == Some(false);
         (id.partition, options.keeping_writes(effect == Effect::Keep).admitted(self.mode.is_admitted), exec)
     }
 
-    /// Adds the encoded writes with which the last `Try` has changed the draft of a hold.
+    /// Adds the encoded writes with which the last `Try` has changed the overlay of a hold.
     fn keep(&mut self, id: HoldId, writes: &[u8]) -> Result<(), Stop> {
-        self.holds.entry(id.partition).and_modify(|holds| holds[id.index].draft = self.last_try);
+        self.holds.entry(id.partition).and_modify(|holds| holds[id.index].overlay = self.last_try);
         self.writes.add(id.partition, writes)
     }
 

@@ -1,7 +1,7 @@
 //! FLUSHDB, FLUSHALL and SWAPDB inside a script or an EXEC.
 //!
 //! The transaction holds every slot, and for FLUSHALL the unsharded databases too. Each partition tries the command in a
-//! `Try` of its own, and its draft keeps a mark. A transaction of an unsharded database comes to the proxy only for the sake of
+//! `Try` of its own, and its overlay keeps a mark. A transaction of an unsharded database comes to the proxy only for the sake of
 //! these commands, so its other commands are here too.
 
 use super::Stop;

@@ -187,11 +187,12 @@ fn a_further_hold_that_is_held_up_in_its_lane_closes_no_cycle() {
 }
 
 #[test]
-fn each_try_names_its_hold_and_the_last_write_to_its_draft() {
+fn each_try_names_its_hold_and_the_last_write_to_its_overlay() {
     let script = "local _ = redis.call('incr', KEYS[1]) redis.call('get', KEYS[1]) redis.call('get', ARGV[1]) redis.call('get', KEYS[1])";
     let (mut bench, _) = Bench::running(script, "@3b");
-    let options =
-        |number, hold, draft| TryOptions::new(number, hold, draft).keeping_writes(true).admitted(number > 1);
+    let options = |number, hold, overlay| {
+        TryOptions::new(number, hold, overlay).keeping_writes(true).admitted(number > 1)
+    };
     assert_eq!(bench.try_of(3).0, options(1, 1, 0));
     bench.tried(3, "*1 :1", &[0]);
     assert_eq!(bench.try_of(3).0, options(2, 1, 1));

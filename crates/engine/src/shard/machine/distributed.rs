@@ -2,7 +2,7 @@
 //!
 //! This file applies the logged [steps](ringfort_wire::distributed). [`queues`] holds the slots, [`decisions`] the outcomes,
 //! and [`waiting`] lets other commands wait for a held slot or a [reserved] key. `Try` is not logged, and is in `transaction/dry_run.rs`.
-//! What it keeps between two steps is in [`drafts`].
+//! What it keeps between two steps is in [`overlays`].
 //!
 //! An attempt may have several granted holds in one partition, each with its own conditions. Its `Run` frees them all.
 //!
@@ -14,8 +14,8 @@
 mod claim;
 mod conditions;
 mod decisions;
-mod drafts;
 mod name_index;
+mod overlays;
 mod queues;
 mod reserved;
 mod run;
@@ -30,8 +30,8 @@ pub(in crate::shard) use claim::GROWTH_BYTES_MAX;
 pub(super) use claim::LongClaim;
 pub(super) use conditions::Conditions;
 pub(super) use decisions::Decisions;
-pub(in crate::shard) use drafts::DraftAccount;
-pub(super) use drafts::{Charge, DRAFT_BYTES_MAX, HoldDraft, WORKER_DRAFT_BYTES_MAX};
+pub(in crate::shard) use overlays::OverlayAccount;
+pub(super) use overlays::{Charge, HoldOverlay, OVERLAY_BYTES_MAX, WORKER_OVERLAY_BYTES_MAX};
 pub use queues::HoldView;
 pub(super) use queues::Sender;
 pub(crate) use queues::{OpId, PATIENCE_MS, Queues};

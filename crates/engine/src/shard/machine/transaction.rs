@@ -198,7 +198,7 @@ impl PartitionMachine {
 
     /// Checks a LOCK.FENCE before the first command of its transaction, unless it is [in place](ringfort_resp::lock::IN_PLACE).
     ///
-    /// Each `Try` of a distributed transaction does this without its hold's draft and at the time of the grant. So the
+    /// Each `Try` of a distributed transaction does this without its hold's overlay and at the time of the grant. So the
     /// result is that of the transaction's start, whatever its earlier commands have done.
     #[cold]
     fn check_fence(&self, body: &CommandBody<'_>, now_ms: u64) -> Result<(), &'static str> {

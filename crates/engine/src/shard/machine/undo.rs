@@ -40,7 +40,7 @@ pub(super) enum Limit {
     /// The commands that a script issues in a distributed transaction.
     Writes,
     /// The changed values that a distributed transaction keeps for one hold.
-    Draft,
+    Overlay,
     /// A script needs more than its slot, and its proxy will run it as a distributed transaction.
     Slot,
     /// A script that cannot cross slots uses the number of subscribers.
@@ -70,7 +70,7 @@ impl Limit {
             Self::Slot => "one slot",
             Self::Subscribers | Self::FailedImport | Self::Batch | Self::ReservedKey => return None,
             Self::Writes => "48 MiB of writes",
-            Self::Draft => "256 MiB of changed values in one partition",
+            Self::Overlay => "256 MiB of changed values in one partition",
             Self::Messages => "8 MiB of messages",
             Self::Replies => "48 MiB of replies, of which 24 MiB may be messages",
             Self::SpareMemory => "a 16th of the smallest node's memory",

@@ -2,7 +2,7 @@
 
 use crate::shard::Origin;
 use crate::shard::long::LONG_READS_MAX;
-use crate::shard::machine::distributed::DraftAccount;
+use crate::shard::machine::distributed::OverlayAccount;
 use ringfort_store::LargeValue;
 use ringfort_wire::GroupId;
 use std::rc::Rc;
@@ -26,8 +26,8 @@ pub struct ExecutedReads {
     pub(super) steps: usize,
     /// Each running long read holds a clone, so the reference count tracks how many there are.
     pub(super) long_read_permits: Option<Rc<()>>,
-    /// Counts the drafts that the worker's `Try` steps have left; `None` before its first `Try`.
-    pub(in crate::shard) drafts: Option<DraftAccount>,
+    /// Counts the overlays that the worker's `Try` steps have left; `None` before its first `Try`.
+    pub(in crate::shard) overlays: Option<OverlayAccount>,
 }
 
 impl ExecutedReads {

@@ -163,9 +163,9 @@ impl Group {
             tries.waiting_bytes -= exec.len();
             answer.clear();
             let only_deletes = tries.write_refusal.is_some() && only_deletes(&exec);
-            let (request, drafts) =
-                (TryRequest { id, seed, options, exec: &exec }, executed.drafts.get_or_insert_default());
-            match machine.dry_run(request, drafts, self.limits.turn_steps, &mut answer) {
+            let (request, overlays) =
+                (TryRequest { id, seed, options, exec: &exec }, executed.overlays.get_or_insert_default());
+            match machine.dry_run(request, overlays, self.limits.turn_steps, &mut answer) {
                 Some(long) => {
                     tries.running =
                         Some(RunningTry { origin, id, number: options.number, long, only_deletes })

@@ -45,7 +45,7 @@ pub(super) enum Order {
 
 /// The arguments parsed so far.
 #[derive(Default)]
-struct Draft<'a> {
+struct PartialQuery<'a> {
     member: Option<Point>,
     point: Option<Point>,
     circle: Option<(Shape, f64)>,
@@ -69,12 +69,12 @@ impl Query {
         args: &[&'a [u8]],
         set: SortedSet<'_>,
     ) -> Result<(Self, Option<&'a [u8]>), CommandError> {
-        let mut draft = Draft::default();
-        let mut args = draft.take_head(command, args, set)?;
+        let mut partial = PartialQuery::default();
+        let mut args = partial.take_head(command, args, set)?;
         while let [option, rest @ ..] = args {
-            args = draft.take_option(command, option, rest, set)?;
+            args = partial.take_option(command, option, rest, set)?;
         }
-        Ok((draft.finish(command)?, draft.target))
+        Ok((partial.finish(command)?, partial.target))
     }
 
     /// Returns an upper bound on the number of results, in O(log n).
@@ -92,7 +92,7 @@ impl Options {
     }
 }
 
-impl<'a> Draft<'a> {
+impl<'a> PartialQuery<'a> {
     /// Parses the positional arguments, and returns the options that follow them.
     fn take_head<'b>(
         &mut self,

@@ -1,4 +1,4 @@
-//! What a [draft](super::draft) remembers of flushes and swaps: a few marks, however many keys they concern.
+//! What an [overlay](super::overlay) remembers of flushes and swaps: a few marks, however many keys they concern.
 
 use super::databases::MovedDatabases;
 use crate::{DATABASES, Store};
@@ -45,7 +45,7 @@ impl Marks {
                 present.swap(number, other);
             }
         }
-        // The log has no entries for a database that it knows to be flushed, but the draft must learn of each changed key.
+        // The log has no entries for a database that it knows to be flushed, but the overlay must learn of each changed key.
         store.undo.marked = store.undo.moved.take();
     }
 }

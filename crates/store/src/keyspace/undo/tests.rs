@@ -1,6 +1,6 @@
 //! Tests of single properties of the undo log. [`random`] compares whole histories.
 
-mod draft;
+mod overlay;
 mod random;
 
 use ringfort_resp::commands::lookup;

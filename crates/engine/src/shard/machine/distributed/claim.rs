@@ -32,7 +32,7 @@ pub(in crate::shard::machine) struct Claim {
     pub(in crate::shard::machine) growth: u64,
 }
 
-/// How much the `Try` of a hold may add, together with the writes in the hold's draft.
+/// How much the `Try` of a hold may add, together with the writes in the hold's overlay.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::shard::machine) struct TryLimit {
     /// The size at which the run is stopped.

@@ -18,7 +18,7 @@ use super::claim::Claim;
 use super::decisions::{put_body, take_body};
 use super::name_index::{NameIndex, Place, Rank};
 use super::slots::slots_among;
-use super::{Conditions, HoldDraft};
+use super::{Conditions, HoldOverlay};
 use bytes::Bytes;
 use ringfort_ring::PartitionId;
 use ringfort_wire::distributed::{AttemptId, HoldName};
@@ -133,7 +133,7 @@ pub(super) struct Member {
     /// The log time of a granted hold's last `Renew`.
     renewed_ms: Option<u64>,
     /// Not replicated.
-    draft: Option<Box<HoldDraft>>,
+    overlay: Option<Box<HoldOverlay>>,
 }
 
 /// A view of a granted hold.
@@ -145,7 +145,7 @@ pub(in crate::shard::machine) struct Grant<'a> {
     /// The logical bytes that the hold has announced.
     pub(in crate::shard::machine) announced: u64,
     pub(in crate::shard::machine) claim: &'a Claim,
-    pub(in crate::shard::machine) draft: Option<&'a HoldDraft>,
+    pub(in crate::shard::machine) overlay: Option<&'a HoldOverlay>,
 }
 
 impl Member {
@@ -156,7 +156,7 @@ impl Member {
         priority: Priority,
         claim: Claim,
     ) -> Self {
-        Self { sender, names, priority, blocked: 0, operation, claim, renewed_ms: None, draft: None }
+        Self { sender, names, priority, blocked: 0, operation, claim, renewed_ms: None, overlay: None }
     }
 
     /// Whether the member is first in all its queues, and has not been granted.
@@ -381,7 +381,7 @@ impl Queues {
                 conditions: hold.grant?,
                 announced: hold.growth,
                 claim: &member.claim,
-                draft: member.draft.as_deref(),
+                overlay: member.overlay.as_deref(),
             })
         })
     }
@@ -413,16 +413,20 @@ impl Queues {
         }
     }
 
-    /// The place of a granted hold's draft.
-    pub(in crate::shard::machine) fn draft_mut(&mut self, hold: OpId) -> Option<&mut Option<Box<HoldDraft>>> {
-        self.members.get_mut(&hold).map(|member| &mut member.draft)
+    /// The place of a granted hold's overlay.
+    pub(in crate::shard::machine) fn overlay_mut(
+        &mut self,
+        hold: OpId,
+    ) -> Option<&mut Option<Box<HoldOverlay>>> {
+        self.members.get_mut(&hold).map(|member| &mut member.overlay)
     }
 
-    /// Takes the drafts of an attempt's holds up to `number`.
-    pub(super) fn take_drafts(&mut self, attempt: AttemptId, number: u8) -> Vec<HoldDraft> {
-        let drafted = self.grants_of(attempt).filter(|grant| grant.number <= number && grant.draft.is_some());
-        let ids: Vec<OpId> = drafted.map(|grant| grant.id).collect();
-        ids.into_iter().filter_map(|id| Some(*self.draft_mut(id)?.take()?)).collect()
+    /// Takes the overlays of an attempt's holds up to `number`.
+    pub(super) fn take_overlays(&mut self, attempt: AttemptId, number: u8) -> Vec<HoldOverlay> {
+        let overlaid =
+            self.grants_of(attempt).filter(|grant| grant.number <= number && grant.overlay.is_some());
+        let ids: Vec<OpId> = overlaid.map(|grant| grant.id).collect();
+        ids.into_iter().filter_map(|id| Some(*self.overlay_mut(id)?.take()?)).collect()
     }
 
     /// The first waiting member of a session whose seq is in `seqs`.

@@ -2,7 +2,6 @@
 //! restored from a snapshot after it. They must give the same answers and have the same digest.
 
 mod copied_keys;
-mod drafts;
 mod flushes;
 mod following;
 mod holds;
@@ -10,6 +9,7 @@ mod keys;
 mod locks;
 mod long_holds;
 mod moment;
+mod overlays;
 mod random;
 mod reads;
 mod reserved;
@@ -48,7 +48,7 @@ struct Partition {
     /// How often the leader has paused.
     pauses: usize,
     late: Vec<String>,
-    drafts: DraftAccount,
+    overlays: OverlayAccount,
 }
 
 /// The answers to one entry.
@@ -105,7 +105,7 @@ impl Partition {
             steps,
             pauses: 0,
             late: Vec::new(),
-            drafts: DraftAccount::default(),
+            overlays: OverlayAccount::default(),
         };
         partition.log(&[op(OpKind::OpenSession, &[])]);
         partition
@@ -201,7 +201,7 @@ impl Partition {
 
     fn try_unchecked(&mut self, request: TryRequest<'_>) -> Vec<u8> {
         let mut answer = Vec::new();
-        if let Some(mut long) = self.leader.dry_run(request, &self.drafts, self.steps, &mut answer) {
+        if let Some(mut long) = self.leader.dry_run(request, &self.overlays, self.steps, &mut answer) {
             self.pauses += 1;
             answer = std::iter::repeat(()).find_map(|()| self.leader.resume_dry_run(&mut long)).unwrap();
         }

@@ -5,25 +5,25 @@
 //!
 //! Nothing changes a held slot, so a `Try` needs no lease. It has five phases, each of which can take several turns:
 //!
-//! 1. [Install](super::install) the keys that earlier `Try` steps have left in the hold's draft.
+//! 1. [Install](super::install) the keys that earlier `Try` steps have left in the hold's overlay.
 //! 2. Remove the named keys that have [expired](super::expiry) by the transaction's moment.
 //! 3. Execute the commands.
-//! 4. Capture the changed keys in the draft, if the `Try` keeps its writes.
+//! 4. Capture the changed keys in the overlay, if the `Try` keeps its writes.
 //! 5. Roll back.
 //!
 //! # Invariants
-//! - A draft has the writes of exactly the kept `Try` steps up to its number. One that cannot take all writes of a `Try` is
+//! - An overlay has the writes of exactly the kept `Try` steps up to its number. One that cannot take all writes of a `Try` is
 //!   dropped, so that later steps are `Lost`.
 
 use super::DISCARDED;
 use super::batch_guard::BatchGuard;
 use super::expiry::TryExpiry;
-use super::install::{Install, can_be_drafted};
+use super::install::{Install, can_be_overlaid};
 use super::run::Run;
 use super::tried_writes::{TriedWrites, under_hold};
 use crate::shard::machine::always_ok::is_always_ok;
 use crate::shard::machine::distributed::{
-    Charge, Conditions, DRAFT_BYTES_MAX, DraftAccount, HoldDraft, OpId, WORKER_DRAFT_BYTES_MAX,
+    Charge, Conditions, HoldOverlay, OVERLAY_BYTES_MAX, OpId, OverlayAccount, WORKER_OVERLAY_BYTES_MAX,
 };
 use crate::shard::machine::out_of_memory::{GrowthLimit, name_node};
 use crate::shard::machine::script::Keyspace;
@@ -31,21 +31,21 @@ use crate::shard::machine::sessions::OK;
 use crate::shard::machine::undo::{Abort, Limit};
 use crate::shard::machine::{MALFORMED, PartitionMachine, SLICES_PER_TURN, parse};
 use ringfort_resp::{Command, Protocol, ReplyWriter, Scope};
-use ringfort_store::{ApplyContext, DraftCursor, MemoryLimit, REPLY_BYTES_MAX, Store};
+use ringfort_store::{ApplyContext, MemoryLimit, OverlayCursor, REPLY_BYTES_MAX, Store};
 use ringfort_wire::distributed::{
     ARG_BYTES, AttemptId, REPLIES_TOO_LARGE, StepAnswer, TryOptions, Writes, put_first_expiry,
 };
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
 
-/// Bytes by which a draft may exceed its limit while it is captured.
+/// Bytes by which an overlay may exceed its limit while it is captured.
 const CAPTURE_MARGIN_BYTES: u64 = 64 << 20;
 
 /// Most bytes of commands whose replies are foreseen. That is done in one piece, while an execution can pause.
 const FORESEEN_BYTES_MAX: usize = 1 << 20;
 
-const DRAFT_TOO_LARGE: &[u8] = b"ERR the transaction changes too much for one over several slots";
-const NO_ROOM_FOR_DRAFT: &[u8] =
+const OVERLAY_TOO_LARGE: &[u8] = b"ERR the transaction changes too much for one over several slots";
+const NO_ROOM_FOR_OVERLAY: &[u8] =
     b"-TRYAGAIN Too many large transactions over several slots are running: this one was not executed\r\n";
 
 /// The fields of a `Try` step.
@@ -63,7 +63,7 @@ pub(in crate::shard) struct TryRequest<'a> {
 pub(in crate::shard) struct LongTry {
     dry_run: DryRun,
     commands: Vec<u8>,
-    account: DraftAccount,
+    account: OverlayAccount,
 }
 
 impl core::fmt::Debug for LongTry {
@@ -96,14 +96,14 @@ enum Phase {
     Installing(Install),
     Expiring,
     Executing,
-    Capturing { cursor: DraftCursor, writes: Vec<u8>, work: u64 },
+    Capturing { cursor: OverlayCursor, writes: Vec<u8>, work: u64 },
     RollingBack { answer: Vec<u8> },
 }
 
 /// The logical bytes that the writes of a hold add to the partition, and their limits. All count from the store without
-/// the draft.
+/// the overlay.
 struct Growth {
-    /// The growth of the draft, and once the commands have succeeded also theirs.
+    /// The growth of the overlay, and once the commands have succeeded also theirs.
     bytes: i64,
     /// The growth at which the run is stopped.
     stopped_at: u64,
@@ -122,7 +122,7 @@ impl PartitionMachine {
     pub(in crate::shard) fn dry_run(
         &mut self,
         request: TryRequest<'_>,
-        account: &DraftAccount,
+        account: &OverlayAccount,
         steps: usize,
         answer: &mut Vec<u8>,
     ) -> Option<Box<LongTry>> {
@@ -158,7 +158,7 @@ impl PartitionMachine {
     /// Undoes a long `Try` that will not be resumed.
     pub(in crate::shard) fn abandon_dry_run(&mut self, long: Box<LongTry>) {
         if let Phase::Capturing { .. } = long.dry_run.phase {
-            self.drop_draft(long.dry_run.hold);
+            self.drop_overlay(long.dry_run.hold);
         }
         // An unfinished command may share values with the store, and must be gone before they are restored.
         drop(long);
@@ -173,15 +173,16 @@ impl PartitionMachine {
         answer: &mut Vec<u8>,
     ) -> Option<(DryRun, &'a [u8])> {
         let grant = self.queues.grant_of(id, options.hold);
-        let Some(grant) = grant.filter(|grant| grant.draft.map_or(0, |draft| draft.number) == options.draft)
+        let Some(grant) =
+            grant.filter(|grant| grant.overlay.map_or(0, |overlay| overlay.number) == options.overlay)
         else {
             StepAnswer::Lost.encode(answer);
             return None;
         };
-        // A draft's number must rise with each change, or a copy of this `Try` would change the draft again.
-        let is_numbered = !options.keeps_writes || options.number > options.draft;
+        // An overlay's number must rise with each change, or a copy of this `Try` would change the overlay again.
+        let is_numbered = !options.keeps_writes || options.number > options.overlay;
         let is_valid = |args: &[&[u8]]| {
-            is_numbered && (!options.keeps_writes || args.last().is_some_and(|all| can_be_drafted(all)))
+            is_numbered && (!options.keeps_writes || args.last().is_some_and(|all| can_be_overlaid(all)))
         };
         let Some((body, Command::Exec, args)) = parse(exec).filter(|(.., args)| is_valid(args)) else {
             ReplyWriter::new(answer, Protocol::Resp2).error(MALFORMED);
@@ -192,7 +193,7 @@ impl PartitionMachine {
         // One of several `Try` steps gives no room back, because the next one may need what the hold has announced.
         let claim_min = if options.number == 0 { 0 } else { claim.growth };
         let growth = Growth {
-            bytes: grant.draft.map_or(0, |draft| draft.growth),
+            bytes: grant.overlay.map_or(0, |overlay| overlay.growth),
             stopped_at: limit.run.bytes_max.saturating_sub(self.store.logical_bytes()),
             is_reservation: limit.run.is_reservation,
             bytes_max: limit.growth_max.max(claim_min),
@@ -264,14 +265,14 @@ impl PartitionMachine {
         &mut self,
         dry_run: &mut DryRun,
         commands: &[u8],
-        account: &DraftAccount,
+        account: &OverlayAccount,
         steps: usize,
     ) -> Option<Vec<u8>> {
         let (present, hold) = (self.conditions(), dry_run.hold);
         let mut none = None;
-        let draft = self.queues.draft_mut(hold).unwrap_or(&mut none);
+        let overlay = self.queues.overlay_mut(hold).unwrap_or(&mut none);
         let answer = without_quota(&mut self.store, dry_run.granted, present, |store| {
-            dry_run.advance(store, draft, commands, account, steps)
+            dry_run.advance(store, overlay, commands, account, steps)
         });
         // From now on the hold counts with what it really adds.
         if let Phase::Capturing { .. } | Phase::RollingBack { .. } = dry_run.phase {
@@ -280,9 +281,9 @@ impl PartitionMachine {
         answer
     }
 
-    fn drop_draft(&mut self, hold: OpId) {
-        if let Some(draft) = self.queues.draft_mut(hold).and_then(Option::take) {
-            self.store.draft_discard(draft.keys);
+    fn drop_overlay(&mut self, hold: OpId) {
+        if let Some(overlay) = self.queues.overlay_mut(hold).and_then(Option::take) {
+            self.store.overlay_discard(overlay.keys);
         }
     }
 }
@@ -291,22 +292,22 @@ impl DryRun {
     fn advance(
         &mut self,
         store: &mut Store,
-        draft: &mut Option<Box<HoldDraft>>,
+        overlay: &mut Option<Box<HoldOverlay>>,
         commands: &[u8],
-        account: &DraftAccount,
+        account: &OverlayAccount,
         steps: usize,
     ) -> Option<Vec<u8>> {
         loop {
             let work_before = store.work();
             if matches!(self.phase, Phase::Executing) && !self.charge_growth(store, account) {
                 self.run.end_dry();
-                self.phase = Phase::RollingBack { answer: NO_ROOM_FOR_DRAFT.to_vec() };
+                self.phase = Phase::RollingBack { answer: NO_ROOM_FOR_OVERLAY.to_vec() };
             }
             self.phase = match &mut self.phase {
                 Phase::Installing(install) => {
-                    let is_done = draft
+                    let is_done = overlay
                         .as_ref()
-                        .is_none_or(|draft| install.resume(store, &draft.keys, commands, steps));
+                        .is_none_or(|overlay| install.resume(store, &overlay.keys, commands, steps));
                     self.install_work += store.work().wrapping_sub(work_before) as u64;
                     is_done.then_some(Phase::Expiring)?
                 }
@@ -325,11 +326,11 @@ impl DryRun {
                     }
                 }
                 Phase::Capturing { cursor, writes, work } => {
-                    let kept = draft.get_or_insert_default();
-                    let is_done = store.draft_capture(&mut kept.keys, cursor, steps);
+                    let kept = overlay.get_or_insert_default();
+                    let is_done = store.overlay_capture(&mut kept.keys, cursor, steps);
                     *work += store.work().wrapping_sub(work_before) as u64;
-                    // The keys that are not captured yet may still make the draft smaller.
-                    if !is_done && kept.keys.copied_bytes() <= DRAFT_BYTES_MAX + CAPTURE_MARGIN_BYTES {
+                    // The keys that are not captured yet may still make the overlay smaller.
+                    if !is_done && kept.keys.copied_bytes() <= OVERLAY_BYTES_MAX + CAPTURE_MARGIN_BYTES {
                         return None;
                     }
                     (kept.number, kept.growth, kept.charge) = (self.options.number, self.growth.bytes, None);
@@ -337,7 +338,10 @@ impl DryRun {
                     let answer = match charge(kept, account, store) {
                         Ok(()) => tried(&self.out, writes, *work, &self.expiry),
                         Err(error) => {
-                            draft.take().into_iter().for_each(|draft| store.draft_discard(draft.keys));
+                            overlay
+                                .take()
+                                .into_iter()
+                                .for_each(|overlay| store.overlay_discard(overlay.keys));
                             self.growth.bytes = 0;
                             error
                         }
@@ -355,10 +359,10 @@ impl DryRun {
         }
     }
 
-    /// Counts what the commands have added so far among the worker's drafts, and returns whether there is room for it. All
+    /// Counts what the commands have added so far among the worker's overlays, and returns whether there is room for it. All
     /// partitions of a transaction try at once, and a small node could not hold what each of them may add.
-    fn charge_growth(&mut self, store: &Store, account: &DraftAccount) -> bool {
-        if spare_bytes(store) >= WORKER_DRAFT_BYTES_MAX {
+    fn charge_growth(&mut self, store: &Store, account: &OverlayAccount) -> bool {
+        if spare_bytes(store) >= WORKER_OVERLAY_BYTES_MAX {
             return true;
         }
         self.charge = None;
@@ -369,7 +373,7 @@ impl DryRun {
 
     /// Runs the first slices of the commands, and returns the next phase.
     fn begin_commands(&mut self, store: &mut Store, commands: &[u8]) -> Phase {
-        // The store has only a part of the draft, so the limit is what the whole draft leaves.
+        // The store has only a part of the overlay, so the limit is what the whole overlay leaves.
         let Growth { bytes, stopped_at, is_reservation, .. } = self.growth;
         self.growth.start_bytes = store.logical_bytes();
         let bytes_max = store.logical_bytes().saturating_add(stopped_at.saturating_add_signed(-bytes));
@@ -398,7 +402,7 @@ impl DryRun {
                 self.growth.bytes = growth;
                 let writes = under_hold(self.expiry.with_removals(store, writes), self.options.hold);
                 if self.options.keeps_writes && !writes.is_empty() {
-                    return Phase::Capturing { cursor: DraftCursor::default(), writes, work };
+                    return Phase::Capturing { cursor: OverlayCursor::default(), writes, work };
                 }
                 tried(&self.out, &writes, work, &self.expiry)
             }
@@ -437,21 +441,23 @@ fn is_plain_part(commands: &[u8]) -> bool {
     })
 }
 
-/// The memory that the smallest node has for the drafts of a worker. A copy between slots has its source and its result there.
+/// The memory that the smallest node has for the overlays of a worker. A copy between slots has its source and its result there.
 fn spare_bytes(store: &Store) -> u64 {
     2 * u64::from(store.limit().command_bytes)
 }
 
-/// Counts a draft in its worker's account.
+/// Counts an overlay in its worker's account.
 ///
 /// # Errors
-/// The draft is too large, or the worker has too many others. Holds the answer to the `Try`.
-fn charge(draft: &mut HoldDraft, account: &DraftAccount, store: &Store) -> Result<(), Vec<u8>> {
-    if draft.keys.bytes() > DRAFT_BYTES_MAX {
-        return Err(Abort::new(Limit::Draft, DRAFT_TOO_LARGE).reply(DISCARDED));
+/// The overlay is too large, or the worker has too many others. Holds the answer to the `Try`.
+fn charge(overlay: &mut HoldOverlay, account: &OverlayAccount, store: &Store) -> Result<(), Vec<u8>> {
+    if overlay.keys.bytes() > OVERLAY_BYTES_MAX {
+        return Err(Abort::new(Limit::Overlay, OVERLAY_TOO_LARGE).reply(DISCARDED));
     }
-    draft.charge = Some(
-        account.charge(draft.keys.bytes(), spare_bytes(store)).ok_or_else(|| NO_ROOM_FOR_DRAFT.to_vec())?,
+    overlay.charge = Some(
+        account
+            .charge(overlay.keys.bytes(), spare_bytes(store))
+            .ok_or_else(|| NO_ROOM_FOR_OVERLAY.to_vec())?,
     );
     Ok(())
 }

@@ -27,10 +27,10 @@ pub(super) struct TryExpiry {
 
 impl TryExpiry {
     pub(super) fn new(store: &Store, options: TryOptions, granted: Conditions) -> Self {
-        // Nothing expires for an import. A draft may have expiries although the store has none.
+        // Nothing expires for an import. An overlay may have expiries although the store has none.
         let is_judged = granted.rules.judges_expiry_at_grant()
             && !granted.is_import
-            && (store.has_expiries() || options.draft != 0);
+            && (store.has_expiries() || options.overlay != 0);
         let moment =
             moment_of(options).filter(|_| is_judged).map(|at_ms| Moment::new(at_ms, granted.time_ms));
         Self { moment, ..Self::default() }
@@ -45,7 +45,7 @@ impl TryExpiry {
     }
 
     /// Removes the due keys that `commands` name, for about `steps` steps. Returns whether the commands can start. The
-    /// draft must be installed, because its keys must not be judged by what the store had before.
+    /// overlay must be installed, because its keys must not be judged by what the store had before.
     pub(super) fn remove_named(&mut self, store: &mut Store, commands: &[u8], steps: usize) -> bool {
         let Some(moment) = &mut self.moment else { return true };
         let (work_before, mut left) = (store.work(), Commands(&commands[self.judged_bytes..]));
@@ -96,7 +96,7 @@ impl TryExpiry {
 /// Judges the keys that an encoded command names in its hold.
 fn look_at_named(moment: &Moment, store: &Store, command: &[u8]) {
     let (mut parsed, mut copied_keys) = (parse(command), BTreeSet::new());
-    // A copied key may be in this store too, but belongs to another hold, whose draft is not installed.
+    // A copied key may be in this store too, but belongs to another hold, whose overlay is not installed.
     if let Some((_, Command::WithCopiedKeys, args)) = &parsed
         && let [inner, ref rest @ ..] = args[..]
     {

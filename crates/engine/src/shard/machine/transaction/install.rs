@@ -1,33 +1,39 @@
-//! Finds the keys of a hold's draft that the commands of a `Try` may touch, and installs those in the store.
+//! Finds the keys of a hold's overlay that the commands of a `Try` may touch, and installs those in the store.
 
 use crate::shard::machine::parse;
 use ringfort_resp::{Command, ScanArgs};
-use ringfort_store::{Draft, DraftCursor, Store};
+use ringfort_store::{Overlay, OverlayCursor, Store};
 use ringfort_wire::transaction::Commands;
 
-/// The part of a draft that is still to be installed.
+/// The part of an overlay that is still to be installed.
 #[derive(Debug)]
 pub(super) enum Install {
     /// The flushes and swaps, and then the keys.
     Marks,
     /// The keys of the commands from this offset on.
     Named(usize),
-    All(DraftCursor),
+    All(OverlayCursor),
 }
 
 impl Install {
     /// Installs for about `steps` steps. Returns whether the commands can start.
-    pub(super) fn resume(&mut self, store: &mut Store, draft: &Draft, commands: &[u8], steps: usize) -> bool {
+    pub(super) fn resume(
+        &mut self,
+        store: &mut Store,
+        overlay: &Overlay,
+        commands: &[u8],
+        steps: usize,
+    ) -> bool {
         let work_before = store.work();
         loop {
             let offset = match self {
                 Self::Marks => {
-                    store.draft_install_marks(draft);
+                    store.overlay_install_marks(overlay);
                     *self = Self::Named(0);
                     continue;
                 }
                 Self::Named(offset) => offset,
-                Self::All(cursor) => return store.draft_install_all(draft, cursor, steps),
+                Self::All(cursor) => return store.overlay_install_all(overlay, cursor, steps),
             };
             let mut left = Commands(&commands[*offset..]);
             let Some(command) = left.next() else { return true };
@@ -35,15 +41,15 @@ impl Install {
                 return false;
             }
             *offset = commands.len() - left.0.len();
-            if !install_named(store, draft, command) {
-                *self = Self::All(DraftCursor::default());
+            if !install_named(store, overlay, command) {
+                *self = Self::All(OverlayCursor::default());
             }
         }
     }
 }
 
-/// Whether a draft can record what `commands` do. A flush or a swap must have its `Try` to itself.
-pub(super) fn can_be_drafted(commands: &[u8]) -> bool {
+/// Whether an overlay can record what `commands` do. A flush or a swap must have its `Try` to itself.
+pub(super) fn can_be_overlaid(commands: &[u8]) -> bool {
     let marked =
         [Command::FlushDb, Command::FlushAll, Command::SwapDb].map(|name| (name as u16).to_le_bytes());
     Commands(commands).nth(1).is_none()
@@ -64,7 +70,7 @@ fn is_over_all_keys(command: Command) -> bool {
 }
 
 /// Installs the keys that an encoded command names. Returns `false` instead if it may touch others too.
-fn install_named(store: &mut Store, draft: &Draft, command: &[u8]) -> bool {
+fn install_named(store: &mut Store, overlay: &Overlay, command: &[u8]) -> bool {
     let (command, args) = match parse(command) {
         Some((_, Command::WithCopiedKeys, args)) => match args.first().and_then(|command| parse(command)) {
             Some((_, command, args)) => (command, args),
@@ -74,7 +80,7 @@ fn install_named(store: &mut Store, draft: &Draft, command: &[u8]) -> bool {
         // take quadratic time.
         Some((body, Command::Scan, args)) => {
             let cursor = ScanArgs::parse(&args).ok().and_then(|scan| scan.cursor);
-            return cursor.is_some_and(|cursor| store.draft_is_behind(draft, body.database(), cursor));
+            return cursor.is_some_and(|cursor| store.overlay_is_behind(overlay, body.database(), cursor));
         }
         Some((_, command, args)) => (command, args),
         None => return true,
@@ -85,6 +91,6 @@ fn install_named(store: &mut Store, draft: &Draft, command: &[u8]) -> bool {
         return false;
     }
     // Every argument is taken for a key. One key too many is harmless, whereas one too few would lose a write.
-    args.iter().for_each(|arg| store.draft_install(draft, arg));
+    args.iter().for_each(|arg| store.overlay_install(overlay, arg));
     true
 }

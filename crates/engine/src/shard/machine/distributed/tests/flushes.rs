@@ -1,6 +1,6 @@
 //! Flushes and swaps under a hold of all slots.
 
-use super::drafts::{Series, joined};
+use super::overlays::{Series, joined};
 use super::*;
 use ringfort_testing::Rng;
 

@@ -1,6 +1,6 @@
 //! An attempt with several holds in one partition.
 
-use super::drafts::Series;
+use super::overlays::Series;
 use super::*;
 
 fn further_hold(p: &mut Partition, number: u8, keys: &str) -> Series {
@@ -42,7 +42,7 @@ fn a_try_of_a_hold_that_is_not_granted_is_lost() {
 }
 
 #[test]
-fn releasing_a_hold_leaves_the_draft_of_a_later_one() {
+fn releasing_a_hold_leaves_the_overlay_of_a_later_one() {
     let mut p = Partition::new();
     let [mut first, mut second] =
         [(1, "b"), (2, "f")].map(|(number, keys)| further_hold(&mut p, number, keys));

@@ -1,6 +1,6 @@
 //! A `Try` judges the keys that it looks at by its transaction's moment, which is ahead of this partition's clock here.
 
-use super::drafts::{joined, scan_all};
+use super::overlays::{joined, scan_all};
 use super::*;
 use ringfort_store::{Event, Name, Store};
 use ringfort_wire::distributed::{grant_time, split_first_expiry, with_moment};

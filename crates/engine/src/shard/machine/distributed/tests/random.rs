@@ -1,6 +1,6 @@
 //! Random transactions have the same replies and leave the same keys whether they are tried and run, or are one plain EXEC.
 
-use super::drafts::{Series, joined, scan_all};
+use super::overlays::{Series, joined, scan_all};
 use super::*;
 use crate::shard::machine::next_seed;
 use ringfort_store::Thresholds;
@@ -93,7 +93,7 @@ fn trying_and_running_equals_one_exec() {
 }
 
 #[test]
-fn trying_one_by_one_on_a_draft_equals_executing_one_by_one() {
+fn trying_one_by_one_on_an_overlay_equals_executing_one_by_one() {
     let scan = scan_all();
     // TIME differs between two executions, and only a `Run` moves it on.
     let mut templates: Vec<_> =

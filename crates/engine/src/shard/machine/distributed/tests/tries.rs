@@ -191,7 +191,7 @@ fn a_running_snapshot_sees_nothing_of_a_try() {
     let texts: Vec<_> = (0..40).map(|n| format!("MSET {{f}}{n} x {{j}}{n} x")).collect();
     let request =
         TryRequest { id: attempt(1), seed: 0, options: TryOptions::default(), exec: &exec(&[], &texts) };
-    let mut long = p.leader.dry_run(request, &p.drafts, 1, &mut Vec::new()).unwrap();
+    let mut long = p.leader.dry_run(request, &p.overlays, 1, &mut Vec::new()).unwrap();
     while !p.leader.snapshot_next(1, &mut bytes) {
         assert_eq!(p.leader.resume_dry_run(&mut long), None);
     }

@@ -1,14 +1,14 @@
-//! Drafts, which carry the changes of one rolled back run into the next (`docs/internals/undo.md`).
+//! Overlays, which carry the changes of one rolled back run into the next (`docs/internals/undo.md`).
 //!
 //! A transaction over several slots may execute its commands one by one, and nobody else may see their writes before it
-//! commits. So each of its runs *installs* drafted keys under the undo log, executes, *captures* the keys of the log in the
-//! draft, and rolls back. A large collection is shared between the draft and the store, and copied node by node on write.
-//! Of a long flat value that was changed in place, the draft has only the changed parts.
+//! commits. So each of its runs *installs* overlaid keys under the undo log, executes, *captures* the keys of the log in the
+//! overlay, and rolls back. A large collection is shared between the overlay and the store, and copied node by node on write.
+//! Of a long flat value that was changed in place, the overlay has only the changed parts.
 //!
 //! # Invariants
 //! - An installed key is exactly what was captured: its encoding, its version and its expiries.
-//! - A run must install a drafted key before it touches that key, and the [marks](super::marks) before any key.
-//! - Between two runs, nothing changes a key that the draft has.
+//! - A run must install an overlaid key before it touches that key, and the [marks](super::marks) before any key.
+//! - Between two runs, nothing changes a key that the overlay has.
 //! - A run that flushes or swaps a database has no other command.
 
 use core::ops::{Bound, Range};
@@ -26,42 +26,42 @@ use crate::{
     types::large::{Large, LargeGarbage},
 };
 
-/// About the memory of a drafted key, besides its name and its value.
+/// About the memory of an overlaid key, besides its name and its value.
 const KEY_OVERHEAD_BYTES: u64 = 128;
 /// Pieces of garbage that are freed for each large collection that is installed. Installing, capturing and rolling back
 /// each discard a version of it, which no command would otherwise make up for.
 const RECLAIM_PER_LARGE: usize = 16;
 /// Rounds of freeing garbage that suffice for the tables of a database with a few keys.
 const RECLAIM_ROUNDS_PER_DATABASE: usize = 4 * crate::keyspace::databases::STRIPES_MAX;
-/// A discarded draft of up to this many bytes is freed at once.
+/// A discarded overlay of up to this many bytes is freed at once.
 const FREED_AT_ONCE_BYTES: u64 = 16 << 10;
-/// Bytes of a discarded draft that count as one piece of garbage.
+/// Bytes of a discarded overlay that count as one piece of garbage.
 const BYTES_PER_PIECE: u64 = 2 << 10;
 
-/// The keys that some runs have changed, as the last of those runs has left them. Pass a draft that is no longer needed to
-/// [`Store::draft_discard`].
+/// The keys that some runs have changed, as the last of those runs has left them. Pass an overlay that is no longer needed to
+/// [`Store::overlay_discard`].
 #[derive(Debug, Default)]
-pub struct Draft {
-    /// By the numbers that the databases have after the draft's swaps.
-    databases: BTreeMap<u8, DraftedKeys>,
+pub struct Overlay {
+    /// By the numbers that the databases have after the overlay's swaps.
+    databases: BTreeMap<u8, OverlaidKeys>,
     /// `None` until a database is flushed or swapped.
     marks: Option<Box<Marks>>,
 }
 
 /// The changed keys of one database, since its last flush.
 #[derive(Debug, Default)]
-struct DraftedKeys {
-    keys: BTreeMap<Box<[u8]>, Drafted>,
+struct OverlaidKeys {
+    keys: BTreeMap<Box<[u8]>, Overlaid>,
     copied_bytes: u64,
-    /// The sum over all [`Drafted::large_growth`].
+    /// The sum over all [`Overlaid::large_growth`].
     large_growth: i64,
     /// The cursor of the key that SCAN would visit last.
     last_cursor: Option<Cursor>,
 }
 
-/// How far [`Store::draft_install_all`] or [`Store::draft_capture`] has got. The default is the start.
+/// How far [`Store::overlay_install_all`] or [`Store::overlay_capture`] has got. The default is the start.
 #[derive(Debug, Default)]
-pub struct DraftCursor {
+pub struct OverlayCursor {
     database: u8,
     installed: Option<Box<[u8]>>,
     captured: Option<Position>,
@@ -71,10 +71,10 @@ pub struct DraftCursor {
 
 /// One key in one database.
 #[derive(Debug)]
-struct Drafted {
+struct Overlaid {
     value: Value,
     expires_at_ms: Option<u64>,
-    /// The logical bytes of the key's large collection in the draft, less those of its large collection in the store.
+    /// The logical bytes of the key's large collection in the overlay, less those of its large collection in the store.
     large_growth: i64,
 }
 
@@ -97,31 +97,31 @@ struct Patched {
     bytes: Vec<u8>,
 }
 
-/// A long draft that is no longer needed, and is freed incrementally.
+/// A long overlay that is no longer needed, and is freed incrementally.
 #[derive(Debug)]
-pub(crate) struct DiscardedDraft(btree_map::IntoIter<Box<[u8]>, Drafted>);
+pub(crate) struct DiscardedOverlay(btree_map::IntoIter<Box<[u8]>, Overlaid>);
 
-impl Draft {
-    /// An estimate of the draft's own memory: the [copied bytes](Draft::copied_bytes), and what the large collections have
+impl Overlay {
+    /// An estimate of the overlay's own memory: the [copied bytes](Overlay::copied_bytes), and what the large collections have
     /// grown in sum. Nodes that merely replace nodes of the store do not count, as in [`Store::undo_bytes`].
     pub fn bytes(&self) -> u64 {
-        let large_growth: i64 = self.databases.values().map(|drafted| drafted.large_growth).sum();
+        let large_growth: i64 = self.databases.values().map(|overlaid| overlaid.large_growth).sum();
         self.copied_bytes() + large_growth.max(0).cast_unsigned()
     }
 
-    /// The bytes of the draft's keys, strings and compact collections.
+    /// The bytes of the overlay's keys, strings and compact collections.
     pub fn copied_bytes(&self) -> u64 {
-        self.databases.values().map(|drafted| drafted.copied_bytes).sum()
+        self.databases.values().map(|overlaid| overlaid.copied_bytes).sum()
     }
 }
 
-impl DraftedKeys {
+impl OverlaidKeys {
     /// Adds a version of `key`, and returns the one that it replaces.
-    fn insert(&mut self, key: &[u8], new: Drafted) -> Option<Drafted> {
+    fn insert(&mut self, key: &[u8], new: Overlaid) -> Option<Overlaid> {
         self.copied_bytes += new.copied_bytes(key);
         self.large_growth += new.large_growth;
-        let Some(drafted) = self.keys.get_mut(key) else { return self.keys.insert(key.into(), new) };
-        let old = core::mem::replace(drafted, new);
+        let Some(overlaid) = self.keys.get_mut(key) else { return self.keys.insert(key.into(), new) };
+        let old = core::mem::replace(overlaid, new);
         self.copied_bytes -= old.copied_bytes(key);
         self.large_growth -= old.large_growth;
         Some(old)
@@ -129,32 +129,32 @@ impl DraftedKeys {
 }
 
 impl Store {
-    /// Repeats the draft's flushes and swaps. The undo log must just have been opened, and must be rolled back.
-    pub fn draft_install_marks(&mut self, draft: &Draft) {
-        if let Some(marks) = &draft.marks {
+    /// Repeats the overlay's flushes and swaps. The undo log must just have been opened, and must be rolled back.
+    pub fn overlay_install_marks(&mut self, overlay: &Overlay) {
+        if let Some(marks) = &overlay.marks {
             marks.install(self);
             // Each rollback leaves the tables behind that its run has allocated for a flushed database.
-            for _ in 0..RECLAIM_ROUNDS_PER_DATABASE * (1 + draft.databases.len()) {
+            for _ in 0..RECLAIM_ROUNDS_PER_DATABASE * (1 + overlay.databases.len()) {
                 self.garbage.step(RECLAIM_PER_LARGE);
             }
         }
     }
 
-    /// Whether a SCAN of `database` from `cursor` needs no key installed, because it has passed all drafted ones.
-    pub fn draft_is_behind(&self, draft: &Draft, database: u8, cursor: Cursor) -> bool {
+    /// Whether a SCAN of `database` from `cursor` needs no key installed, because it has passed all overlaid ones.
+    pub fn overlay_is_behind(&self, overlay: &Overlay, database: u8, cursor: Cursor) -> bool {
         self.rules.batches_script_scans()
-            && draft.databases.get(&database).is_none_or(|drafted| drafted.last_cursor < Some(cursor))
+            && overlay.databases.get(&database).is_none_or(|overlaid| overlaid.last_cursor < Some(cursor))
     }
 
-    /// Gives `key` its drafted state, in every database in which it has one. Does nothing if the key is installed already.
+    /// Gives `key` its overlaid state, in every database in which it has one. Does nothing if the key is installed already.
     ///
     /// # Panics
     /// If the undo log does not record.
-    pub fn draft_install(&mut self, draft: &Draft, key: &[u8]) {
+    pub fn overlay_install(&mut self, overlay: &Overlay, key: &[u8]) {
         self.count_work(SEARCH);
-        for (&database, DraftedKeys { keys, .. }) in &draft.databases {
-            if let Some(drafted) = keys.get(key) {
-                self.install_once(Name { key, database }, drafted);
+        for (&database, OverlaidKeys { keys, .. }) in &overlay.databases {
+            if let Some(overlaid) = keys.get(key) {
+                self.install_once(Name { key, database }, overlaid);
             }
         }
     }
@@ -164,13 +164,18 @@ impl Store {
     /// # Panics
     /// If the undo log does not record.
     #[must_use]
-    pub fn draft_install_all(&mut self, draft: &Draft, cursor: &mut DraftCursor, steps: usize) -> bool {
+    pub fn overlay_install_all(
+        &mut self,
+        overlay: &Overlay,
+        cursor: &mut OverlayCursor,
+        steps: usize,
+    ) -> bool {
         let work_before = self.work();
-        for (&database, DraftedKeys { keys, .. }) in draft.databases.range(cursor.database..) {
+        for (&database, OverlaidKeys { keys, .. }) in overlay.databases.range(cursor.database..) {
             let installed = cursor.installed.take();
             let from = installed.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-            for (key, drafted) in keys.range::<[u8], _>((from, Bound::Unbounded)) {
-                self.install_once(Name { key, database }, drafted);
+            for (key, overlaid) in keys.range::<[u8], _>((from, Bound::Unbounded)) {
+                self.install_once(Name { key, database }, overlaid);
                 if self.work().wrapping_sub(work_before) >= steps {
                     cursor.database = database;
                     cursor.installed = Some(key.clone());
@@ -181,16 +186,21 @@ impl Store {
         true
     }
 
-    /// Copies the keys that have changed since [`Store::undo_begin`] into `draft`, for about `steps` steps. Returns `true`
-    /// once the draft has all of them. Until then the draft is of no use, and the store must not change.
+    /// Copies the keys that have changed since [`Store::undo_begin`] into `overlay`, for about `steps` steps. Returns `true`
+    /// once the overlay has all of them. Until then the overlay is of no use, and the store must not change.
     #[must_use]
-    pub fn draft_capture(&mut self, draft: &mut Draft, cursor: &mut DraftCursor, steps: usize) -> bool {
+    pub fn overlay_capture(
+        &mut self,
+        overlay: &mut Overlay,
+        cursor: &mut OverlayCursor,
+        steps: usize,
+    ) -> bool {
         if let Some(moved) = &self.undo.moved {
-            draft.marks.get_or_insert_default().add(moved);
-            let mut databases = core::mem::take(&mut draft.databases);
+            overlay.marks.get_or_insert_default().add(moved);
+            let mut databases = core::mem::take(&mut overlay.databases);
             let kept = |number| Some((number, databases.remove(&moved.home_of(number)?)?));
-            draft.databases = (0..DATABASES).filter_map(kept).collect();
-            self.draft_discard(Draft { databases, marks: None });
+            overlay.databases = (0..DATABASES).filter_map(kept).collect();
+            self.overlay_discard(Overlay { databases, marks: None });
             return true;
         }
         let work_before = self.work();
@@ -207,14 +217,14 @@ impl Store {
             // A patched value has several entries, and is captured once.
             if self.undo.log.last_of(entry.place, key) == Some(position) {
                 let patches = cursor.patched.get(&entry.place.hash).map_or(&[][..], Vec::as_slice);
-                let new = Drafted::of(self.find(entry.place, key), &entry.old, patches);
+                let new = Overlaid::of(self.find(entry.place, key), &entry.old, patches);
                 self.count_work(SEARCH + WRITE);
                 self.count_bytes(new.copied_bytes(key) as usize);
-                let keys = draft.databases.entry(entry.place.database).or_default();
+                let keys = overlay.databases.entry(entry.place.database).or_default();
                 let at =
                     Cursor::new(self.first_slot() + entry.place.table, Cursor::position_of(entry.place.hash));
                 keys.last_cursor = keys.last_cursor.max(Some(at));
-                if let Some(Drafted { value: Value::Large(large), .. }) = keys.insert(key, new) {
+                if let Some(Overlaid { value: Value::Large(large), .. }) = keys.insert(key, new) {
                     self.garbage.push_large(large.body);
                 }
             }
@@ -222,20 +232,20 @@ impl Store {
         true
     }
 
-    /// Frees a draft, incrementally if that could take long.
-    pub fn draft_discard(&mut self, draft: Draft) {
-        for drafted in draft.databases.into_values() {
-            let discarded = DiscardedDraft(drafted.keys.into_iter());
-            if drafted.copied_bytes <= FREED_AT_ONCE_BYTES {
+    /// Frees an overlay, incrementally if that could take long.
+    pub fn overlay_discard(&mut self, overlay: Overlay) {
+        for overlaid in overlay.databases.into_values() {
+            let discarded = DiscardedOverlay(overlaid.keys.into_iter());
+            if overlaid.copied_bytes <= FREED_AT_ONCE_BYTES {
                 discarded.free(&mut self.garbage);
             } else {
-                self.garbage.push_draft(discarded);
+                self.garbage.push_overlay(discarded);
             }
         }
     }
 
-    fn install_once(&mut self, name @ Name { key, .. }: Name<'_>, drafted: &Drafted) {
-        assert!(self.undo.is_recording(), "a draft is installed only under the undo log");
+    fn install_once(&mut self, name @ Name { key, .. }: Name<'_>, overlaid: &Overlaid) {
+        assert!(self.undo.is_recording(), "an overlay is installed only under the undo log");
         // The names of new keys have counted in the runs that created them.
         let undo_bytes = self.undo.bytes;
         self.changes.mute();
@@ -243,15 +253,15 @@ impl Store {
         if let Ok(place) = self.locate(name)
             && self.undo.log.last_of(place, key).is_none()
         {
-            self.install(place, key, drafted);
+            self.install(place, key, overlaid);
         }
         self.changes.unmute();
         self.undo.bytes = undo_bytes;
     }
 
-    fn install(&mut self, place: KeyPlace, key: &[u8], drafted: &Drafted) {
-        let (name, at, expires_at_ms) = (place.name(key), self.find_at(place, key), drafted.expires_at_ms);
-        match &drafted.value {
+    fn install(&mut self, place: KeyPlace, key: &[u8], overlaid: &Overlaid) {
+        let (name, at, expires_at_ms) = (place.name(key), self.find_at(place, key), overlaid.expires_at_ms);
+        match &overlaid.value {
             Value::Deleted => {
                 self.remove_record(place, key);
             }
@@ -263,7 +273,7 @@ impl Store {
                 self.reclaim_for_command(RECLAIM_PER_LARGE);
             }
             Value::Patched(patched) => {
-                debug_assert!(at.is_some(), "a drafted key is held, and so stays in the store");
+                debug_assert!(at.is_some(), "an overlaid key is held, and so stays in the store");
                 self.count_work(SEARCH * patched.ranges.len());
                 self.count_bytes(patched.bytes.len());
                 self.resize_and_edit(place, key, patched.len, patched.ranges.iter().cloned(), |value| {
@@ -275,7 +285,7 @@ impl Store {
     }
 }
 
-impl Drafted {
+impl Overlaid {
     /// The version of a key that was `old` when the undo log was opened, and now has `record`. `patches` has the ranges
     /// of all its patches.
     fn of(record: Option<Record<'_>>, old: &Old, patches: &[Range<usize>]) -> Self {
@@ -334,15 +344,15 @@ impl Patched {
     }
 }
 
-impl DiscardedDraft {
+impl DiscardedOverlay {
     /// Frees up to `max` pieces, and returns whether any remain. Collections go to `garbage`.
     pub(crate) fn free_step(&mut self, max: usize, garbage: &mut LargeGarbage) -> bool {
         let mut left = (max as u64).saturating_mul(BYTES_PER_PIECE);
         while left != 0
-            && let Some((key, drafted)) = self.0.next()
+            && let Some((key, overlaid)) = self.0.next()
         {
-            left = left.saturating_sub(drafted.copied_bytes(&key));
-            if let Value::Large(large) = drafted.value {
+            left = left.saturating_sub(overlaid.copied_bytes(&key));
+            if let Value::Large(large) = overlaid.value {
                 garbage.push(large.body);
             }
         }
@@ -350,8 +360,8 @@ impl DiscardedDraft {
     }
 
     fn free(self, garbage: &mut Reclaim) {
-        for (_, drafted) in self.0 {
-            if let Value::Large(large) = drafted.value {
+        for (_, overlaid) in self.0 {
+            if let Value::Large(large) = overlaid.value {
                 garbage.push_large(large.body);
             }
         }

@@ -1,19 +1,19 @@
-//! Tests of drafts. The root package compares random commands on a draft with those on a plain store.
+//! Tests of overlays. The root package compares random commands on an overlay with those on a plain store.
 
 use super::*;
-use crate::{Draft, DraftCursor};
+use crate::{Overlay, OverlayCursor};
 
-/// Installs the whole draft, applies `lines`, captures their changes and rolls back, all in the smallest slices. Returns
+/// Installs the whole overlay, applies `lines`, captures their changes and rolls back, all in the smallest slices. Returns
 /// the digest that the store had after the last line.
-fn try_lines(store: &mut Store, draft: &mut Draft, lines: &[impl AsRef<str>]) -> u64 {
-    let (before, cursor) = (store.digest(), &mut DraftCursor::default());
+fn try_lines(store: &mut Store, overlay: &mut Overlay, lines: &[impl AsRef<str>]) -> u64 {
+    let (before, cursor) = (store.digest(), &mut OverlayCursor::default());
     store.undo_begin();
-    while !store.draft_install_all(draft, cursor, 1) {}
+    while !store.overlay_install_all(overlay, cursor, 1) {}
     assert_eq!(store.undo_bytes(), 0, "installing counts towards no limit");
     lines.iter().for_each(|line| apply(store, line.as_ref()));
     store.check_invariants();
     let digest = store.digest();
-    while !store.draft_capture(draft, cursor, 1) {}
+    while !store.overlay_capture(overlay, cursor, 1) {}
     roll_back(store, 1);
     assert_eq!(store.digest(), before);
     digest
@@ -23,7 +23,7 @@ const NOTHING: [&str; 0] = [];
 
 #[test]
 fn installing_restores_exactly_what_was_captured() {
-    let (mut store, mut draft) = (Session::of_tag().store, Draft::default());
+    let (mut store, mut overlay) = (Session::of_tag().store, Overlay::default());
     for line in
         ["SETRANGE {t}long 99999 x", "MSET {t}gone 1 {t}moved 2", &format!("SADD {{t}}set {}", numbers(1000))]
     {
@@ -46,19 +46,20 @@ fn installing_restores_exactly_what_was_captured() {
     // These keys fill several chunks of the undo log.
     lines.extend((0..30).map(|n| format!("SET {{t}}{n} v")));
     for line in lines {
-        let digest = try_lines(&mut store, &mut draft, &[&line, "SETBIT {t}long 9 1", "SETBIT {t}long 9 0"]);
-        assert_eq!(try_lines(&mut store, &mut draft, &NOTHING), digest, "{line}");
+        let digest =
+            try_lines(&mut store, &mut overlay, &[&line, "SETBIT {t}long 9 1", "SETBIT {t}long 9 0"]);
+        assert_eq!(try_lines(&mut store, &mut overlay, &NOTHING), digest, "{line}");
     }
     store.check_invariants();
 }
 
 #[test]
 fn installing_a_key_installs_no_other_and_overwrites_no_later_change() {
-    let (mut session, mut draft) = (Session::of_tag(), Draft::default());
-    try_lines(&mut session.store, &mut draft, &["MSET {t}a 1 {t}b 1"]);
+    let (mut session, mut overlay) = (Session::of_tag(), Overlay::default());
+    try_lines(&mut session.store, &mut overlay, &["MSET {t}a 1 {t}b 1"]);
     session.store.undo_begin();
     for expected in [":2", ":3"] {
-        session.store.draft_install(&draft, b"{t}a");
+        session.store.overlay_install(&overlay, b"{t}a");
         assert_eq!(session.run("INCR {t}a"), expected);
     }
     assert_eq!(session.store.len(), 1);
@@ -66,20 +67,20 @@ fn installing_a_key_installs_no_other_and_overwrites_no_later_change() {
 
 #[test]
 fn a_shared_collection_counts_only_with_its_growth() {
-    let (mut store, mut draft) = (Session::of_tag().store, Draft::default());
+    let (mut store, mut overlay) = (Session::of_tag().store, Overlay::default());
     apply(&mut store, &format!("SADD {{t}}a {}", numbers(2000)));
     let whole = store.logical_bytes();
     for line in ["SADD {t}a x", "RENAME {t}a {t}b", "SADD {t}b y"] {
-        try_lines(&mut store, &mut draft, &[line]);
-        assert!(draft.bytes() < whole / 20, "{line}: {} of {whole}", draft.bytes());
+        try_lines(&mut store, &mut overlay, &[line]);
+        assert!(overlay.bytes() < whole / 20, "{line}: {} of {whole}", overlay.bytes());
     }
-    try_lines(&mut store, &mut draft, &["COPY {t}b {t}c"]);
-    assert!(draft.bytes() > whole);
+    try_lines(&mut store, &mut overlay, &["COPY {t}b {t}c"]);
+    assert!(overlay.bytes() > whole);
 }
 
 #[test]
 fn a_long_flat_value_counts_only_with_its_changed_parts() {
-    let (mut session, mut draft) = (Session::of_tag(), Draft::default());
+    let (mut session, mut overlay) = (Session::of_tag(), Overlay::default());
     let document = format!(r#"JSON.SET {{t}}d $ {{"s":"{}","a":[10],"n":9}}"#, "x".repeat(500_000));
     for line in ["BF.RESERVE {t}f 0.01 500000", "SETRANGE {t}s 500000 x", &document] {
         apply(&mut session.store, line);
@@ -93,33 +94,33 @@ fn a_long_flat_value_counts_only_with_its_changed_parts() {
         "JSON.DEL {t}d $.a",
         "JSON.SET {t}d $.b [1,2,3,4,5,6]",
     ] {
-        let digest = try_lines(&mut session.store, &mut draft, &[line]);
-        assert_eq!(try_lines(&mut session.store, &mut draft, &NOTHING), digest, "{line}");
-        assert!(draft.bytes() < 2000, "{line}: {}", draft.bytes());
+        let digest = try_lines(&mut session.store, &mut overlay, &[line]);
+        assert_eq!(try_lines(&mut session.store, &mut overlay, &NOTHING), digest, "{line}");
+        assert!(overlay.bytes() < 2000, "{line}: {}", overlay.bytes());
     }
 }
 
 #[test]
 fn old_versions_of_a_collection_do_not_pile_up() {
-    let (mut store, mut draft) = (Session::of_tag().store, Draft::default());
+    let (mut store, mut overlay) = (Session::of_tag().store, Overlay::default());
     apply(&mut store, &format!("ZADD {{t}}z {}", numbers(10_000)));
     for n in 0..300 {
         store.undo_begin();
-        store.draft_install(&draft, b"{t}z");
+        store.overlay_install(&overlay, b"{t}z");
         apply(&mut store, &format!("ZADD {{t}}z {} new{n}", n * 30));
-        assert!(store.draft_capture(&mut draft, &mut DraftCursor::default(), usize::MAX));
+        assert!(store.overlay_capture(&mut overlay, &mut OverlayCursor::default(), usize::MAX));
         roll_back(&mut store, usize::MAX);
     }
     assert!(!store.garbage.step(50));
 }
 
 #[test]
-fn a_long_draft_is_freed_incrementally() {
-    let (mut store, mut draft) = (Session::of_tag().store, Draft::default());
+fn a_long_overlay_is_freed_incrementally() {
+    let (mut store, mut overlay) = (Session::of_tag().store, Overlay::default());
     let lines: Vec<_> = (0..2000).map(|n| format!("SET {{t}}{n} v")).collect();
-    try_lines(&mut store, &mut draft, &lines);
+    try_lines(&mut store, &mut overlay, &lines);
     while store.garbage.step(100) {}
-    store.draft_discard(draft);
+    store.overlay_discard(overlay);
     let steps = core::iter::repeat_with(|| store.garbage.step(1)).take_while(|has_more| *has_more).count();
     assert!((100..1000).contains(&steps), "{steps}");
 }

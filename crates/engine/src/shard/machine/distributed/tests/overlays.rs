@@ -1,7 +1,7 @@
-//! A `Try` sees the writes that earlier ones have kept in their hold's draft, and nobody else does.
+//! A `Try` sees the writes that earlier ones have kept in their hold's overlay, and nobody else does.
 
 use super::*;
-use crate::shard::machine::distributed::drafts::{DRAFT_BYTES_MAX, WORKER_DRAFT_BYTES_MAX};
+use crate::shard::machine::distributed::overlays::{OVERLAY_BYTES_MAX, WORKER_OVERLAY_BYTES_MAX};
 use ringfort_resp::Cursor;
 use ringfort_store::{Name, Policy, Store};
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion, put_command};
@@ -12,7 +12,7 @@ pub(super) struct Series {
     pub(super) id: u64,
     pub(super) hold: u8,
     pub(super) number: u32,
-    pub(super) draft: u32,
+    pub(super) overlay: u32,
     /// The writes for the `Run`.
     pub(super) writes: Vec<u8>,
     pub(super) work: u64,
@@ -35,14 +35,14 @@ impl Series {
 
     pub(super) fn keep_encoded(&mut self, p: &mut Partition, seed: u64, commands: &[u8]) -> String {
         self.number += 1;
-        let options = TryOptions::new(self.number, self.hold, self.draft).keeping_writes(true);
+        let options = TryOptions::new(self.number, self.hold, self.overlay).keeping_writes(true);
         let exec = &encode(Command::Exec, &[&[], commands]);
         let answer = p.try_unchecked(TryRequest { id: attempt(self.id), seed, options, exec });
         if let Some(StepAnswer::Tried { work, .. }) = StepAnswer::decode(&answer) {
             self.work += work;
         }
         let writes = writes_of(&answer, commands);
-        self.draft = if writes.is_empty() { self.draft } else { self.number };
+        self.overlay = if writes.is_empty() { self.overlay } else { self.number };
         self.writes.extend(writes);
         shown(&answer)
     }
@@ -64,8 +64,8 @@ fn try_with(p: &mut Partition, options: TryOptions, texts: &[&str]) -> String {
     shown(&p.try_checked(TryRequest { id: attempt(1), seed: 0, options, exec: &exec(&[], texts) }))
 }
 
-fn keeping(number: u32, draft: u32) -> TryOptions {
-    TryOptions::new(number, 0, draft).keeping_writes(true)
+fn keeping(number: u32, overlay: u32) -> TryOptions {
+    TryOptions::new(number, 0, overlay).keeping_writes(true)
 }
 
 #[test]
@@ -82,26 +82,26 @@ fn later_tries_see_kept_writes_and_others_see_them_after_the_run() {
 }
 
 #[test]
-fn a_scan_pays_for_no_draft_behind_its_cursor_and_sees_one_ahead() {
+fn a_scan_pays_for_no_overlay_behind_its_cursor_and_sees_one_ahead() {
     let mut p = Partition::new();
     let mut series = Series::begin(&mut p, 1, "f b");
     let scan = |series: &mut Series, p: &mut Partition| {
         series.work = 0;
         (series.keep(p, &[&format!("SCAN {}", Cursor::slot_start(SLOTS.0 + 1).number())]), series.work)
     };
-    let without_draft = scan(&mut series, &mut p);
+    let without_overlay = scan(&mut series, &mut p);
     series.keep(&mut p, &["SET f 1"]);
-    assert_eq!(scan(&mut series, &mut p), without_draft);
+    assert_eq!(scan(&mut series, &mut p), without_overlay);
     series.keep(&mut p, &["SET b 1"]);
     series.keep(&mut p, &["SET f 2"]);
     assert!(scan(&mut series, &mut p).0.ends_with("|*1|$1|b"));
 }
 
 #[test]
-fn a_try_that_names_another_draft_is_lost_and_changes_nothing() {
+fn a_try_that_names_another_overlay_is_lost_and_changes_nothing() {
     let mut p = Partition::new();
     p.send(&hold(1, "b"));
-    assert_eq!(try_with(&mut p, keeping(2, 1), &["INCR b"]), "Lost", "a new leader has no draft");
+    assert_eq!(try_with(&mut p, keeping(2, 1), &["INCR b"]), "Lost", "a new leader has no overlay");
     assert_eq!(try_with(&mut p, keeping(1, 0), &["INCR b"]), "*1|:1");
     assert_eq!(try_with(&mut p, keeping(1, 0), &["INCR b"]), "Lost", "a copy");
     assert!(try_with(&mut p, keeping(1, 1), &["INCR b"]).starts_with("-ERR malformed"));
@@ -111,7 +111,7 @@ fn a_try_that_names_another_draft_is_lost_and_changes_nothing() {
 }
 
 #[test]
-fn only_a_try_that_keeps_a_successful_write_changes_the_draft() {
+fn only_a_try_that_keeps_a_successful_write_changes_the_overlay() {
     let mut p = Partition::new();
     p.send(&encode(Command::ScriptBudget, &[5000_u64.to_le_bytes(), (1_u64 << 20).to_le_bytes()]));
     p.send(&hold(1, "b"));
@@ -124,19 +124,19 @@ fn only_a_try_that_keeps_a_successful_write_changes_the_draft() {
 }
 
 #[test]
-fn a_draft_ends_with_its_hold() {
+fn an_overlay_ends_with_its_hold() {
     for end in [release(1, ALL_HOLDS), resolve(1), run(1, &[]), commit(1, 0, &[], &[])] {
         let mut p = Partition::new();
         Series::begin(&mut p, 1, "b").keep(&mut p, &["SET b 1"]);
-        assert!(p.drafts.charge(WORKER_DRAFT_BYTES_MAX, u64::MAX).is_none());
+        assert!(p.overlays.charge(WORKER_OVERLAY_BYTES_MAX, u64::MAX).is_none());
         p.send(&end);
-        assert!(p.drafts.charge(WORKER_DRAFT_BYTES_MAX, u64::MAX).is_some());
+        assert!(p.overlays.charge(WORKER_OVERLAY_BYTES_MAX, u64::MAX).is_some());
         assert_eq!(Series::begin(&mut p, 1, "b").keep(&mut p, &["GET b"]), "*1|$-1");
     }
 }
 
 #[test]
-fn commands_that_do_not_name_their_keys_see_the_whole_draft() {
+fn commands_that_do_not_name_their_keys_see_the_whole_overlay() {
     for steps in [1, 2048] {
         let mut p = Partition::in_slices(steps);
         p.write("SET f 1");
@@ -153,7 +153,7 @@ fn commands_that_do_not_name_their_keys_see_the_whole_draft() {
 }
 
 #[test]
-fn commands_with_copied_keys_see_the_draft() {
+fn commands_with_copied_keys_see_the_overlay() {
     let mut p = Partition::new();
     let mut series = Series::begin(&mut p, 1, "f b");
     series.keep(&mut p, &["SADD b x", "SET {b}x y"]);
@@ -181,7 +181,7 @@ fn blocking_commands_answer_at_once() {
 }
 
 #[test]
-fn installing_a_draft_causes_no_event_and_neither_changes_nor_uses_a_key() {
+fn installing_an_overlay_causes_no_event_and_neither_changes_nor_uses_a_key() {
     let mut p = Partition::new();
     p.write("MSET b 1 f 1");
     p.log(&[op(OpKind::Track, &Store::encode_tracked_names([Name { key: b"b", database: 0 }]))]);
@@ -199,7 +199,7 @@ fn installing_a_draft_causes_no_event_and_neither_changes_nor_uses_a_key() {
 }
 
 #[test]
-fn the_work_of_a_try_does_not_grow_with_the_draft_or_with_a_collection() {
+fn the_work_of_a_try_does_not_grow_with_the_overlay_or_with_a_collection() {
     let mut p = Partition::new().without_follower();
     let members: Vec<_> = (0..5000).map(|n| format!("{n} {n}")).collect();
     p.write(&format!("ZADD b {}", members.join(" ")));
@@ -248,7 +248,7 @@ fn a_move_passes_full_memory_and_makes_no_room_for_other_writes() {
     p.set_limit(MemoryLimit { quota_bytes: 1, policy: Policy::NoEviction, ..MemoryLimit::default() });
     p.send(&hold(1, "f b"));
     let mut options =
-        [(1, 0), (2, 1), (3, 1), (4, 3)].map(|(number, draft)| keeping(number, draft).admitted(true));
+        [(1, 0), (2, 1), (3, 1), (4, 3)].map(|(number, overlay)| keeping(number, overlay).admitted(true));
     options[0].moves_within_nodes = true;
     options[2].moves_within_nodes = true;
     options[3].moves_between_nodes = true;
@@ -261,33 +261,33 @@ fn a_move_passes_full_memory_and_makes_no_room_for_other_writes() {
 }
 
 #[test]
-fn a_draft_beyond_its_limit_is_dropped() {
+fn an_overlay_beyond_its_limit_is_dropped() {
     let mut p = Partition::new();
     let mut series = Series::begin(&mut p, 1, "b");
     let mut add = |n| {
-        series.keep_encoded(&mut p, 0, &queued(&[format!("SETRANGE {{b}}{n} {} x", DRAFT_BYTES_MAX / 9)]))
+        series.keep_encoded(&mut p, 0, &queued(&[format!("SETRANGE {{b}}{n} {} x", OVERLAY_BYTES_MAX / 9)]))
     };
     assert!((1..9).all(|n| add(n).starts_with("*1|:")));
     assert!(
         add(9).ends_with("Nothing was changed; the limit is 256 MiB of changed values in one partition.")
     );
     assert_eq!(series.keep(&mut p, &["EXISTS {b}1"]), "Lost");
-    assert!(p.drafts.charge(WORKER_DRAFT_BYTES_MAX, u64::MAX).is_some());
+    assert!(p.overlays.charge(WORKER_OVERLAY_BYTES_MAX, u64::MAX).is_some());
 }
 
 #[test]
-fn a_worker_with_too_many_drafts_refuses_more() {
+fn a_worker_with_too_many_overlays_refuses_more() {
     let mut p = Partition::new();
-    let _of_others = p.drafts.charge(WORKER_DRAFT_BYTES_MAX - 1000, u64::MAX);
+    let _of_others = p.overlays.charge(WORKER_OVERLAY_BYTES_MAX - 1000, u64::MAX);
     let mut series = Series::begin(&mut p, 1, "b");
     for _ in 0..20 {
-        assert_eq!(series.keep(&mut p, &["SETRANGE b 499 x"]), "*1|:500", "a draft counts once");
+        assert_eq!(series.keep(&mut p, &["SETRANGE b 499 x"]), "*1|:500", "an overlay counts once");
     }
     assert!(series.keep(&mut p, &["SETRANGE b 999 x"]).starts_with("-TRYAGAIN"));
 }
 
 #[test]
-fn a_try_that_is_abandoned_in_any_slice_leaves_the_earlier_draft_or_none() {
+fn a_try_that_is_abandoned_in_any_slice_leaves_the_earlier_overlay_or_none() {
     let sets = |value: u32| (0..12).map(|n| format!("SET {{b}}{n} {value}")).collect::<Vec<_>>();
     let mut outcomes = std::collections::BTreeSet::new();
     for slices in 0.. {
@@ -295,7 +295,7 @@ fn a_try_that_is_abandoned_in_any_slice_leaves_the_earlier_draft_or_none() {
         Series::begin(&mut p, 1, "b").keep_encoded(&mut p, 0, &queued(&sets(1)));
         let request =
             TryRequest { id: attempt(1), seed: 0, options: keeping(2, 1), exec: &exec(&[], &sets(2)) };
-        let mut long = p.leader.dry_run(request, &p.drafts, 1, &mut Vec::new()).unwrap();
+        let mut long = p.leader.dry_run(request, &p.overlays, 1, &mut Vec::new()).unwrap();
         if (0..slices).any(|_| p.leader.resume_dry_run(&mut long).is_some()) {
             break;
         }
