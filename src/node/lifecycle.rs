@@ -3,7 +3,7 @@
 mod gate;
 mod join;
 mod open;
-mod put_back;
+mod reverted_folder;
 mod serve;
 mod stale;
 pub(super) mod standalone;
@@ -15,7 +15,7 @@ use super::control::Control;
 use super::folder::progress::Contents;
 use super::invitations::Invited;
 use super::listeners::Listener;
-pub(crate) use put_back::MustRestart;
+pub(crate) use reverted_folder::MustRestart;
 use ringfort_cluster::config::NodeConfig;
 use ringfort_cluster::config::StartKeys;
 use ringfort_engine::shard::Diverged;

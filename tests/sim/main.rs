@@ -238,7 +238,7 @@ fn lost_folders() {
     run_until_seen(seeds, LOST_FOLDERS_SEEDS, &[("a lost data folder", |report| report.wipes)]);
 }
 
-/// Data folders are put back or foreign; see `world/put_back.rs`.
+/// Data folders are put back or foreign; see `world/reverted_folder.rs`.
 #[test]
 fn mistaken_folders() {
     let seeds = seeds_of_mode(options::FOLDERS_BIT, 0).filter(|seed| world::lost::has_own_workload(*seed));
@@ -395,7 +395,7 @@ fn feeds() {
     // The remainders by smaller numbers select the workloads.
     let seeds = seeds_of_mode(options::FEED_BIT, 0).map(|seed| seed + modes[seed as usize % 29 % 7]);
     let events: [Event; 6] = [
-        ("a feed that was put back behind its reader", |report| report.feed_put_backs),
+        ("a feed that was put back behind its reader", |report| report.reverted_feeds),
         ("a reader that was compared with the cluster", |report| report.feed_cuts),
         ("a feed that continued after its restart", |report| report.feed_restarts),
         ("a split under a feed", |report| report.feed_splits),

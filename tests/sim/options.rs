@@ -259,7 +259,7 @@ impl Options {
             return lost::adjust(options, scenario);
         }
         if options.mistakes_folders() {
-            return crate::world::put_back::adjust(options);
+            return crate::world::reverted_folder::adjust(options);
         }
         if crate::world::raise::is_in(seed) {
             options = crate::world::raise::adjust(options);

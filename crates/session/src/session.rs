@@ -214,8 +214,8 @@ pub struct Session {
     pub(crate) has_probed: bool,
     /// Whether the next command is a SHUTDOWN SAVE that has already requested its save.
     pub(crate) awaits_final_save: bool,
-    /// Whether the next command was already handed to the host once; see [`Session::put_back`].
-    pub(crate) is_put_back: bool,
+    /// Whether the next command was already handed to the host once; see [`Session::return_command`].
+    pub(crate) is_returned: bool,
     /// Whether the reply of the command decoded last is dropped (CLIENT REPLY).
     pub(crate) is_silent: bool,
     /// Whether the connection is to be dropped at once, without sending the remaining output.
@@ -276,7 +276,7 @@ impl Session {
             lease_wait: Default::default(),
             has_probed: false,
             awaits_final_save: false,
-            is_put_back: false,
+            is_returned: false,
             is_silent: false,
             is_disconnected: false,
             is_bulk: false,

@@ -235,7 +235,7 @@ impl Proxy {
                 // A read may be retried, and would then see this later write. Hold the write until the read is
                 // answered.
                 client.reads.refine(&command);
-                client.session.put_back();
+                client.session.return_command();
                 client.is_held = true;
                 break;
             }

@@ -2,7 +2,7 @@
 
 use super::stop::StopSignals;
 use super::workers::Workers;
-use super::{ClientPorts, Node, put_back, stale};
+use super::{ClientPorts, Node, reverted_folder, stale};
 use crate::node::{leaders, random, waiting};
 use ringfort_cluster::folders::FolderState;
 use ringfort_engine::failpoint::{self, Point};
@@ -32,7 +32,7 @@ pub(super) async fn join(
         if !node.has_moved {
             map = control.wait_for_confirmed_move(map).await?;
         }
-        let map = put_back::check_with_peers(control, &node.found, map).await?;
+        let map = reverted_folder::check_with_peers(control, &node.found, map).await?;
         if node.may_be_stale { stale::wait_for_voters(control, map).await } else { Ok((map, false)) }
     };
     let (map, may_be_stale) = tokio::select! {

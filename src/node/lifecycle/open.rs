@@ -1,7 +1,7 @@
 //! Locks the data folder, binds the ports, and starts the tasks that need no cluster.
 
 use super::standalone::OwnPorts;
-use super::{ClientPorts, Node, put_back, stale};
+use super::{ClientPorts, Node, reverted_folder, stale};
 use crate::node::access_leases::AccessLeases;
 use crate::node::control::Control;
 use crate::node::folder::progress::{Contents, FoundFolder};
@@ -79,7 +79,7 @@ pub(super) async fn open(
         // The folder of another cluster is refused later, unchanged.
         if stored.as_ref().is_none_or(|map| map.name == config.cluster.name) {
             if let Some(map) = stored.as_ref().filter(|map| !map.empties_lost_partitions()) {
-                put_back::check_folder(&mut folder, &id, map)?;
+                reverted_folder::check_folder(&mut folder, &id, map)?;
             }
             secret.note_level(stored.as_ref().map_or(0, |map| map.feature_level));
             may_be_stale = stale::check_folder(&folder, stored, &config, &node, Some(&secret)).await?;

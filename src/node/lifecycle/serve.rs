@@ -2,7 +2,7 @@
 
 use super::stop::StopSignals;
 use super::workers::{Ended, Workers, end_error};
-use super::{ClientPorts, Node, gate, put_back};
+use super::{ClientPorts, Node, gate, reverted_folder};
 use crate::node::control::Control;
 use crate::node::{listeners, memory};
 use anyhow::Context as _;
@@ -69,7 +69,7 @@ pub(super) async fn serve(
     tokio::select! {
         Err(error) = serve => return Err(error),
         Err(error) = control.follow_successors() => return Err(error),
-        behind = put_back::confirm(control, &node.found) => behind?,
+        behind = reverted_folder::confirm(control, &node.found) => behind?,
         end = ended.recv() => return Err(worker_failure(control, end)),
         () = signals.requested() => {}
         () = control.await_invitation() => node.is_invited.set(true),

@@ -167,7 +167,7 @@ impl FeedHost {
 
     fn start(&mut self, world: &mut World) -> Result<Process, String> {
         let copy = self.disk_copy.take().filter(|_| !world.is_healed && self.rng.one_in(4));
-        let is_put_back = copy.is_some();
+        let is_reverted = copy.is_some();
         if let Some(copy) = copy {
             self.disk = copy;
             // The nodes may have dropped what the feed needs again.
@@ -187,8 +187,8 @@ impl FeedHost {
             let (id, offset) = (reader.id.as_bytes(), reader.offset());
             let is_noticed = feed.has_forgotten(id, offset);
             known_history(offset, backlog.extent().end, is_noticed).map_err(|it| it.to_string())?;
-            world.report.feed_put_backs += u64::from(is_noticed);
-            if is_noticed && !is_put_back {
+            world.report.reverted_feeds += u64::from(is_noticed);
+            if is_noticed && !is_reverted {
                 return Err(format!("stable_offsets: a restart has taken back offset {offset}"));
             }
             self.reader.take_if(|_| is_noticed);

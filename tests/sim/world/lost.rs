@@ -197,7 +197,7 @@ impl World {
                 self.ask_all_nodes(LOST, &MetaChange::Lease(step).to_json());
             }
             Scenario::Recoveries => self.recover_by_hand(&map, is_due && self.now < 8 * SECOND),
-            Scenario::Copies if is_due => self.copy_or_put_back(&map),
+            Scenario::Copies if is_due => self.copy_or_revert(&map),
             // A clock jumps beyond the reserved tokens, or is corrected.
             Scenario::Faults if is_due => {
                 let node = self.rng.index(self.nodes.len());
@@ -240,7 +240,7 @@ impl World {
         }
     }
 
-    fn copy_or_put_back(&mut self, map: &ClusterMap) {
+    fn copy_or_revert(&mut self, map: &ClusterMap) {
         let Some(node) = self.nodes.iter().position(|node| !map.meta.nodes().contains(&node.id)) else {
             return;
         };

@@ -35,12 +35,12 @@ mod nodes;
 mod numbered;
 mod pipelines;
 mod proxies;
-pub(crate) mod put_back;
 mod queues;
 pub(crate) mod raise;
 mod report;
 mod requests;
 mod restores;
+pub(crate) mod reverted_folder;
 pub(crate) mod scripts;
 mod signals;
 pub(crate) mod slow_nodes;
@@ -112,7 +112,7 @@ pub(crate) struct World {
     signals: signals::Signals,
     locks: locks::Locks,
     losses: lost::Losses,
-    put_backs: put_back::PutBacks,
+    reverted_folders: reverted_folder::RevertedFolders,
     writer: bulk::Writer,
     accepted: accepted::AcceptedWrites,
     imports: imports::Imports,
@@ -235,7 +235,7 @@ impl World {
             signals: Default::default(),
             locks: Default::default(),
             losses: Default::default(),
-            put_backs: Default::default(),
+            reverted_folders: Default::default(),
             writer: Default::default(),
             accepted: Default::default(),
             imports: Default::default(),

@@ -291,7 +291,7 @@ impl World {
                 | super::leaders::LEADERS
                 | super::lost::LOST
                 | super::splits::SPLITS => {}
-                super::put_back::PUT_BACK => self.put_backs.handle_answer(&answer),
+                super::reverted_folder::REVERTED_FOLDER => self.reverted_folders.handle_answer(&answer),
                 super::functions::FUNCTIONS => of_functions.push(answer),
                 members::CHANGES.. => {
                     self.report.changes += u64::from(matches!(answer, MetaAnswer::Done(_)));

@@ -45,7 +45,7 @@ pub(crate) struct Report {
     pub(crate) restarts: u64,
     pub(crate) wipes: u64,
     /// Old copies that were put back, and nodes that started to complete a bare majority.
-    pub(crate) put_backs: u64,
+    pub(crate) reverted_folders: u64,
     pub(crate) bare_majorities: u64,
     /// Starts that a foreign folder has held up.
     pub(crate) foreign_folders: u64,
@@ -131,7 +131,7 @@ pub(crate) struct Report {
     /// Restarts after which a feed continued its stream.
     pub(crate) feed_restarts: u64,
     /// Restarts with an older folder than the reader's offset.
-    pub(crate) feed_put_backs: u64,
+    pub(crate) reverted_feeds: u64,
     /// Splits that a feed's reader followed without a new copy.
     pub(crate) feed_splits: u64,
     /// Streams of a feed that ended.
@@ -210,7 +210,7 @@ impl Report {
             ("snapshots_sent", self.snapshots),
             ("packets_late", self.late),
             ("folders_lost", self.wipes),
-            ("folders_put_back", self.put_backs),
+            ("folders_put_back", self.reverted_folders),
             ("bare_majorities", self.bare_majorities),
             ("foreign_folders", self.foreign_folders),
             ("folders_damaged", self.damages),
@@ -251,7 +251,7 @@ impl Report {
             ("rebuilt", self.rebuilt),
             ("feed_cuts", self.feed_cuts),
             ("feed_restarts", self.feed_restarts),
-            ("feed_put_backs", self.feed_put_backs),
+            ("feed_put_backs", self.reverted_feeds),
             ("feed_splits", self.feed_splits),
             ("feed_gaps", self.feed_gaps),
             ("feed_cut_overs", self.feed_cut_overs),
@@ -332,7 +332,7 @@ impl Report {
         self.snapshots += other.snapshots;
         self.restarts += other.restarts;
         self.wipes += other.wipes;
-        self.put_backs += other.put_backs;
+        self.reverted_folders += other.reverted_folders;
         self.bare_majorities += other.bare_majorities;
         self.foreign_folders += other.foreign_folders;
         self.changes += other.changes;
@@ -385,7 +385,7 @@ impl Report {
         self.rebuilt += other.rebuilt;
         self.feed_cuts += other.feed_cuts;
         self.feed_restarts += other.feed_restarts;
-        self.feed_put_backs += other.feed_put_backs;
+        self.reverted_feeds += other.reverted_feeds;
         self.feed_splits += other.feed_splits;
         self.feed_gaps += other.feed_gaps;
         self.feed_cut_overs += other.feed_cut_overs;

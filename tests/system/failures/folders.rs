@@ -45,7 +45,7 @@ fn save(cluster: &Cluster, n: usize) {
     copy(&cluster.node_folder(n), &copy_path(cluster, n));
 }
 
-fn put_back(cluster: &Cluster, n: usize) {
+fn revert_folder(cluster: &Cluster, n: usize) {
     fs::remove_dir_all(cluster.node_folder(n)).expect("the folder is removed");
     copy(&copy_path(cluster, n), &cluster.node_folder(n));
 }
@@ -70,7 +70,7 @@ fn lose_a_write_on_n3() -> Cluster {
         contains(read(0, "peers.json")?, &read(2, "run")?)
     });
     cluster.kill_all();
-    put_back(&cluster, 2);
+    revert_folder(&cluster, 2);
     cluster
 }
 
@@ -119,7 +119,7 @@ fn folders_that_were_all_put_back_serve_the_newest_data_once_all_are_there() {
     cluster.start_all();
     set(&cluster, 2, "lost");
     cluster.stop_all();
-    (0..3).for_each(|n| put_back(&cluster, n));
+    (0..3).for_each(|n| revert_folder(&cluster, n));
 
     (0..2).for_each(|n| cluster.start_node(n));
     (0..2).for_each(|n| cluster.node(n).wait_until_it_says("it waits for n3;"));

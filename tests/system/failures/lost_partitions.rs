@@ -323,7 +323,7 @@ fn an_import_by_scan_warns_if_a_partition_of_its_source_restarts_empty_meanwhile
 }
 
 /// Returns a stopped cache in which n3 has a folder from before `lost_partitions`, and the keys that are old there.
-fn put_back_folder_from_before_the_key() -> (Cluster, Vec<String>) {
+fn revert_folder_from_before_the_key() -> (Cluster, Vec<String>) {
     let mut cluster = prepare();
     cluster.start_all();
     let keys = keys(&cluster, true);
@@ -346,7 +346,7 @@ fn put_back_folder_from_before_the_key() -> (Cluster, Vec<String>) {
 
 #[test]
 fn after_a_power_cut_the_nodes_wait_for_each_other_and_a_folder_from_before_the_key_starts_empty() {
-    let (mut cluster, keys) = put_back_folder_from_before_the_key();
+    let (mut cluster, keys) = revert_folder_from_before_the_key();
     for n in [2, 0, 1] {
         void_note(&cluster, n);
         cluster.start_node(n);
@@ -359,7 +359,7 @@ fn after_a_power_cut_the_nodes_wait_for_each_other_and_a_folder_from_before_the_
 
 #[test]
 fn a_node_that_has_forgotten_the_key_loses_its_old_values_when_it_meets_the_others() {
-    let (mut cluster, keys) = put_back_folder_from_before_the_key();
+    let (mut cluster, keys) = revert_folder_from_before_the_key();
     cluster.write_config(cluster.config_text());
     void_note(&cluster, 2);
     cluster.start_node(2);

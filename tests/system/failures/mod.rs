@@ -16,9 +16,9 @@ mod lost_partitions;
 mod outages;
 #[cfg(debug_assertions)]
 mod power;
-mod put_back;
 mod reads;
 mod recovery;
+mod reverted_folder;
 #[cfg(debug_assertions)]
 mod skip;
 mod snapshot;

@@ -120,7 +120,7 @@ impl Session {
 
     /// Takes back the command that [`Session::next`] returned last, unanswered. The next call returns it again, under
     /// the same ticket. The host may do that only while it has another command of the session that is no part of a batch.
-    pub fn put_back(&mut self) {
+    pub fn return_command(&mut self) {
         debug_assert!(!self.batch.is_closed(), "a step of a batch has nothing to wait for");
         let ticket = self.cross_slot.sent().or(self.awaited).unwrap_or_else(|| self.replies.last_ticket());
         // An EXEC or a script job cannot be decoded again, because its state has moved to `pending`.
@@ -131,7 +131,7 @@ impl Session {
         // Any other command is still in the input: rewind to it and release its ticket.
         self.awaited = None;
         self.start = self.last_start;
-        self.is_put_back = true;
+        self.is_returned = true;
         // The command gets a new entry when it is decoded again.
         if matches!(self.pending.get(&ticket), Some(Pending::Audit(_) | Pending::Piece)) {
             self.pending.remove(&ticket);
@@ -197,7 +197,7 @@ impl Session {
     #[inline]
     fn dispatch(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
         let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
-        let can_use_fast_path = !self.is_put_back
+        let can_use_fast_path = !self.is_returned
             && self.divided.is_none()
             && !self.batch.gap.is_open()
             && self.connection.can_use_fast_path();
@@ -275,7 +275,7 @@ impl Session {
         let queued =
             self.multi.as_ref().and_then(|_| dispatch.accepted()).filter(|spec| multi::is_queued(spec));
         // Do the bookkeeping once per command. One that was put back has been through it already.
-        if !core::mem::take(&mut self.is_put_back) {
+        if !core::mem::take(&mut self.is_returned) {
             if let Some(spec) = dispatch.executes() {
                 // Check the pause before any side effect, because a held command is decoded again.
                 let clients = &self.connection.clients;

@@ -133,7 +133,7 @@ impl Session {
     #[cold]
     fn refuse_large(&mut self, start: usize, bytes: usize) -> bool {
         // A command that was put back has been accepted already.
-        if bytes <= ClientMemory(self.connection.clients.all()).command_bytes_max() || self.is_put_back {
+        if bytes <= ClientMemory(self.connection.clients.all()).command_bytes_max() || self.is_returned {
             return false;
         }
         let Some(name) = self.decoder.args().first() else { return false };

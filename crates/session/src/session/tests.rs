@@ -120,12 +120,12 @@ fn talk(mode: Mode, host: &Fake, input: &[u8], piece: usize) -> (String, bool) {
 }
 
 /// Takes the next command. Unless that is a step of a batch, it is put back once, which must not change it.
-fn next_after_put_back(session: &mut Session, host: &Fake) -> Option<OwnedCommand> {
+fn next_after_return(session: &mut Session, host: &Fake) -> Option<OwnedCommand> {
     let command = OwnedCommand::copy(&session.next(host)?);
     if session.is_ordered() {
         return Some(command);
     }
-    session.put_back();
+    session.return_command();
     Some(OwnedCommand::copy(&session.next(host).unwrap()))
 }
 

@@ -47,7 +47,7 @@ impl Client {
     /// Lists the commands that the host gets now. A distributed one ends with `+`.
     fn take(&mut self) -> String {
         let mut names = Vec::new();
-        while let Some(taken) = next_after_put_back(&mut self.session, &self.host) {
+        while let Some(taken) = next_after_return(&mut self.session, &self.host) {
             let (command, mut body) = (taken.command(), Vec::new());
             command.encode(&mut body);
             names.push(format!(

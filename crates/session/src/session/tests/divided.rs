@@ -22,7 +22,7 @@ fn run(host: &Fake, input: &[&[u8]], answer: impl Fn(usize, Args<'_>) -> String)
     session.push_input(&input.concat());
     while session.wants_next() {
         if session.next(host).is_some() {
-            session.put_back();
+            session.return_command();
             let command = session.next(host).unwrap();
             let (ticket, reply) = (command.ticket, answer(number, command.args));
             session.answer(ticket, reply.as_bytes());

@@ -63,7 +63,7 @@ fn a_flush_has_the_time_that_it_carries_however_late_it_is_executed() {
         session.connection.clients.set_now(sent_ms * 1000);
         session.push_input(format!("{first}\r\n").as_bytes());
         if session.next(&host).is_some() {
-            session.put_back();
+            session.return_command();
         }
         session.connection.clients.set_now((sent_ms + 5) * 1000);
         session.push_input(later.as_bytes());

@@ -64,12 +64,12 @@ fn warnings_of_http_requests_are_seconds_apart() {
 }
 
 #[test]
-fn command_that_is_put_back_comes_again() {
+fn command_that_is_returned_comes_again() {
     let mut session = session(Mode::Proxy);
     session.push_input(b"GET a\r\nGET b\r\nPING\r\n");
     let first = session.next(&proxy()).unwrap().ticket;
     let second = session.next(&proxy()).unwrap().ticket;
-    session.put_back();
+    session.return_command();
     session.answer(first, b"+1\r\n");
     let again = session.next(&proxy()).unwrap();
     assert_eq!((again.ticket, again.args.get(1)), (second, &b"b"[..]));

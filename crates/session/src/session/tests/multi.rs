@@ -24,7 +24,7 @@ fn run(commands: &str, answers: &[&str]) -> (Vec<String>, String) {
             command.database()
         ));
         if command.spec.is_write && !session.is_ordered() {
-            session.put_back();
+            session.return_command();
             assert!(session.wants_next());
             assert_eq!(session.next(&host).unwrap().ticket, ticket);
         }

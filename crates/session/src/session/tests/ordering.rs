@@ -32,7 +32,7 @@ fn a_write_waits_for_a_scan() {
     });
     assert!(session.next(&proxy()).is_some_and(|write| reads.conflicts_with(&write)));
     reads.remove(scan.unwrap());
-    session.put_back();
+    session.return_command();
     assert!(session.next(&proxy()).is_some_and(|write| !reads.conflicts_with(&write)));
 }
 

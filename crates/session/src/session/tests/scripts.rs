@@ -13,7 +13,7 @@ fn run(session: &mut Session, commands: &str, steps: &[(&str, &str)]) -> String 
     session.push_input(format!("{commands};").replace(';', "\r\n").replace('#', &"a".repeat(40)).as_bytes());
     for (expected, answer) in steps {
         let (mut asked, mut tickets) = (Vec::new(), Vec::new());
-        while let Some(taken) = next_after_put_back(session, &host) {
+        while let Some(taken) = next_after_return(session, &host) {
             let ClientCommand { spec, slots, ticket, .. } = taken.command();
             let marks = [(spec.is_write, "!"), (slots == Slots::None, "*")]
                 .map(|(is, mark)| if is { mark } else { "" });

@@ -125,7 +125,7 @@ impl Core {
             // Hold a write back while an earlier read of its keys is unanswered, or that read might see it.
             if command.spec.is_write && state.reads.conflicts_with(&command) {
                 state.reads.refine(&command);
-                state.session.put_back();
+                state.session.return_command();
                 state.is_held = true;
                 break;
             }
@@ -136,7 +136,7 @@ impl Core {
                 let (ticket, is_first) = (command.ticket, command.args.get(1) == b"0");
                 if state.session.has_selected_partition() {
                     // After RINGFORT SELECT, SCAN is an ordinary read of one slot. Take it again as that.
-                    state.session.put_back();
+                    state.session.return_command();
                     partition_scan = Some(ticket);
                 } else if let Some(error) = self.refusal_of_all_keys(client, !is_first) {
                     self.cx.ports.client_reply(client, ticket, format!("-{error}\r\n").as_bytes());

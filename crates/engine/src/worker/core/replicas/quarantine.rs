@@ -235,7 +235,7 @@ impl Replicas {
         self.quarantine.insert(recovered.group, recovered.identity, end, write);
     }
 
-    /// Has the founders without a log replaced, such as the children of a split that a put-back folder has missed.
+    /// Has the founders without a log replaced, such as the children of a split that a reverted folder has missed.
     ///
     /// Their quarantine waits for a leader or an operator. Otherwise the group might restart empty, while the right folders
     /// can still be put back.

@@ -1,6 +1,6 @@
 //! Stops the replicas that have [diverged](crate::shard::divergence) from their majority.
 //!
-//! One put-back folder can make replicas on many nodes diverge, so those nodes must go on serving their other partitions.
+//! One reverted folder can make replicas on many nodes diverge, so those nodes must go on serving their other partitions.
 //! The quarantine of a diverged replica is not reported, because the meta group would replace the replica, which may have the
 //! only copy of some writes. The node records that quarantine in `diverged.json`, and not in the replica's log.
 //!

@@ -21,7 +21,7 @@ fn copy_folder_of_n3(cluster: &mut Cluster) {
     copy(&cluster.node_folder(2), &cluster.folder.0.join("copy"));
 }
 
-fn put_back_folder_of_n3(cluster: &mut Cluster) {
+fn revert_folder_of_n3(cluster: &mut Cluster) {
     cluster.stop_all();
     fs::remove_dir_all(cluster.node_folder(2)).expect("the folder is removed");
     copy(&cluster.folder.0.join("copy"), &cluster.node_folder(2));
@@ -53,7 +53,7 @@ fn a_folder_from_before_a_split_catches_up() {
     cluster.start_all();
     split(&mut cluster, 32);
     assert_eq!(cluster.client().call("MSET a 1 b 2 c 3"), "+OK\r\n");
-    put_back_folder_of_n3(&mut cluster);
+    revert_folder_of_n3(&mut cluster);
     cluster.start_all();
     cluster.wait_until_whole();
     cluster.wait_until_digests_are_equal();
@@ -65,7 +65,7 @@ fn a_node_refuses_the_folder_of_another_cluster_with_the_same_name() {
     let (mut cluster, mut other) = (start(), start());
     other.stop_node(2);
     copy(&other.node_folder(2), &cluster.folder.0.join("copy"));
-    put_back_folder_of_n3(&mut cluster);
+    revert_folder_of_n3(&mut cluster);
     // At first n3 has no peer that could show the mistake.
     cluster.start_node(2);
     cluster.node(2).wait_until_it_says("all peer addresses in the config file are new");
@@ -84,7 +84,7 @@ fn the_folder_of_an_earlier_cluster_at_the_same_addresses_stops_only_its_own_nod
     copy_folder_of_n3(&mut cluster);
     (0..3).for_each(|node| fs::remove_dir_all(cluster.node_folder(node)).expect("the folder is removed"));
     cluster.start_all();
-    put_back_folder_of_n3(&mut cluster);
+    revert_folder_of_n3(&mut cluster);
     cluster.start_node(2);
     eventually("a running n3", START, || equals(cluster.groups_on(2)?.is_empty(), false));
     (0..2).for_each(|node| cluster.start_node(node));
@@ -133,7 +133,7 @@ fn a_node_with_writes_that_the_majority_has_lost_keeps_them() {
     let mut cluster = start();
     copy_folder_of_n3(&mut cluster);
     run_with_n3(&mut cluster, 0, &["SET {k}a 1", "SET {k}b 1", "SET {k}b 2", "SET {k}b 3"]);
-    put_back_folder_of_n3(&mut cluster);
+    revert_folder_of_n3(&mut cluster);
     run_with_n3(&mut cluster, 1, &["SET {k}c 3"]);
     cluster.start_node(0);
     eventually("a diverged n1", START, || contains(cluster.node(0).output(), "has diverged"));
@@ -177,7 +177,7 @@ fn start_with_diverged_n1_and_n4() -> (Cluster, [String; 3]) {
             })
         })
     });
-    put_back_folder_of_n3(&mut cluster);
+    revert_folder_of_n3(&mut cluster);
     [1, 2].into_iter().for_each(|node| cluster.start_node(node));
     [&with_n1, &with_n4].iter().for_each(|tag| set(&cluster, tag, "second"));
     [0, 3].into_iter().for_each(|node| cluster.start_node(node));
@@ -246,7 +246,7 @@ fn the_users_of_a_diverged_node_do_not_stay_with_the_majority() {
     let mut cluster = start();
     copy_folder_of_n3(&mut cluster);
     run_with_n3(&mut cluster, 0, &["CONFIG SET timeout 71", "CONFIG SET timeout 72", "ACL SETUSER alice on"]);
-    put_back_folder_of_n3(&mut cluster);
+    revert_folder_of_n3(&mut cluster);
     run_with_n3(&mut cluster, 1, &["ACL SETUSER bob on"]);
     // Otherwise n2 takes the map of n1 only if it happens to ask before n1 stops.
     cluster.stop_node(1);

@@ -15,7 +15,7 @@ use ringfort_wire::{ClusterMap, GroupId, MetaAnswer, MetaChange};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The request number of the entry that the meta group commits without the waiting nodes.
-pub(super) const PUT_BACK: u64 = 1 << 49;
+pub(super) const REVERTED_FOLDER: u64 = 1 << 49;
 /// Time between two attempts of a node to start.
 const ASK_US: u64 = 100_000;
 
@@ -27,7 +27,7 @@ pub(crate) fn adjust(options: Options) -> Options {
 }
 
 #[derive(Default)]
-pub(super) struct PutBacks {
+pub(super) struct RevertedFolders {
     copy: Option<FolderCopy>,
     /// The replicas of partitions whose folders have gone back.
     forgotten: BTreeSet<u64>,
@@ -60,21 +60,21 @@ impl World {
             return;
         }
         let node = self.rng.index(self.nodes.len());
-        if let Some(copy) = self.put_backs.copy.take() {
-            self.put_back(copy);
+        if let Some(copy) = self.reverted_folders.copy.take() {
+            self.revert_folder(copy);
         } else if self.rng.one_in(4) {
             self.line(|| format!("n{} gets the folder of another cluster", node + 1));
             self.die(node, Death::Kill);
-            self.put_backs.foreign = Some((node, self.now + self.options.fault_us + SECOND));
+            self.reverted_folders.foreign = Some((node, self.now + self.options.fault_us + SECOND));
         } else {
             let state = &self.nodes[node];
             let disks = state.workers.iter().map(|worker| worker.disk.written()).collect();
             let (map, progress) = (state.kept.clone().unwrap(), progress_of(state));
-            self.put_backs.copy = Some(FolderCopy { node, map, disks, progress });
+            self.reverted_folders.copy = Some(FolderCopy { node, map, disks, progress });
         }
     }
 
-    fn put_back(&mut self, FolderCopy { node, map, disks, progress }: FolderCopy) {
+    fn revert_folder(&mut self, FolderCopy { node, map, disks, progress }: FolderCopy) {
         if !progress.is_behind(&progress_of(&self.nodes[node])) {
             return;
         }
@@ -83,13 +83,13 @@ impl World {
         self.line(|| {
             format!("n{} gets an old copy of its folder, and {} more get a new one", node + 1, count - 1)
         });
-        self.report.put_backs += 1;
-        self.put_backs.committed = None;
+        self.report.reverted_folders += 1;
+        self.reverted_folders.committed = None;
         for behind in (node..node + count).map(|n| n % len) {
             let groups = self.nodes[behind].cores().flat_map(|core| core.groups());
             let replicas =
                 groups.filter(|group| group.id() != GroupId::META).map(|group| group.raft().replica());
-            self.put_backs.forgotten.extend(replicas);
+            self.reverted_folders.forgotten.extend(replicas);
             self.die(behind, Death::Kill);
             self.nodes[behind].is_behind = true;
         }
@@ -99,12 +99,13 @@ impl World {
 
     /// Decides as a real node does whether its workers may start. If not, the node tries again later.
     pub(super) fn may_use_folder(&mut self, node: usize) -> Result<bool, String> {
-        let may_start = if self.put_backs.foreign.is_some_and(|(of, until)| of == node && self.now < until) {
-            self.try_foreign_folder(node)?;
-            false
-        } else {
-            !self.nodes[node].is_behind || self.try_repair(node)?
-        };
+        let may_start =
+            if self.reverted_folders.foreign.is_some_and(|(of, until)| of == node && self.now < until) {
+                self.try_foreign_folder(node)?;
+                false
+            } else {
+                !self.nodes[node].is_behind || self.try_repair(node)?
+            };
         if !may_start {
             self.after(ASK_US, Event::Start { node });
         }
@@ -147,8 +148,8 @@ impl World {
                 Some(map)
             }
             RepairStep::StartAfterCommit => {
-                self.ask_all_nodes(PUT_BACK, &MetaChange::Users(Default::default()).to_json());
-                self.put_backs.committed.clone()
+                self.ask_all_nodes(REVERTED_FOLDER, &MetaChange::Users(Default::default()).to_json());
+                self.reverted_folders.committed.clone()
             }
         };
         let Some(newest) = newest else { return Ok(false) };
@@ -160,12 +161,14 @@ impl World {
     pub(super) fn check_forgotten(&self, node: usize, worker: usize) -> Result<(), String> {
         let mut groups = self.nodes[node].workers[worker].core.iter().flat_map(|core| core.groups());
         groups
-            .try_for_each(|group| no_forgotten_replica(group.raft().replica(), &self.put_backs.forgotten))
+            .try_for_each(|group| {
+                no_forgotten_replica(group.raft().replica(), &self.reverted_folders.forgotten)
+            })
             .map_err(|v| format!("n{}: {v}", node + 1))
     }
 }
 
-impl PutBacks {
+impl RevertedFolders {
     pub(super) fn handle_answer(&mut self, answer: &MetaAnswer) {
         if let MetaAnswer::Done(json) = answer {
             self.committed = Some(ClusterMap::from_json(json).unwrap());
