@@ -181,7 +181,7 @@ impl Nemesis {
         let schedule = Schedule::new(seed, &options.kinds, names, cluster.proxy.is_some(), options.every);
         let (stop, stopped) = oneshot::channel();
         let (report_out, report) = oneshot::channel();
-        let run = Run {
+        let run = NemesisRun {
             cluster,
             schedule,
             every: options.every,
@@ -209,7 +209,7 @@ impl Nemesis {
     }
 }
 
-struct Run {
+struct NemesisRun {
     cluster: Cluster,
     schedule: Schedule,
     every: Duration,
@@ -219,7 +219,7 @@ struct Run {
     report: Report,
 }
 
-impl Run {
+impl NemesisRun {
     async fn run(mut self, mut stopped: oneshot::Receiver<()>) -> Report {
         let mut due = tokio::time::Instant::from_std(self.start) + self.every;
         loop {

@@ -102,7 +102,7 @@ pub(crate) struct Batch {
     is_needed: bool,
     /// The number of commands since the last one that has [needed](Self::require) the batch.
     needless: usize,
-    reads: reads::Run,
+    reads: reads::SentReads,
     writes: writes::Limit,
     credit: unchanged::Credit,
     pub(crate) gap: gap::Gap,

@@ -13,7 +13,7 @@ use crate::{
     KEY_BYTES_MAX, VALUE_BYTES_MAX,
     types::{
         Hash, List, Set, SortedSet,
-        compact::Run,
+        compact::CompactRun,
         element::Malformed,
         integer,
         large::{Large, LargeSlab},
@@ -137,14 +137,15 @@ impl Kind {
         match self {
             Self::String => Ok(()),
             Self::Json => ringfort_json::check(value).then_some(()).ok_or(Malformed),
-            Self::List | Self::Set => Run::check(value, 1).map(drop),
-            Self::Hash => Run::check(value, 2).map(drop),
+            Self::List | Self::Set => CompactRun::check(value, 1).map(drop),
+            Self::Hash => CompactRun::check(value, 2).map(drop),
             Self::SortedSet => SortedSet::check(value),
             Self::Stream => Err(Malformed),
             Self::Lock => Lock::decode(value).map(drop),
             Self::Bloom => crate::types::bloom::is_valid(value).then_some(()).ok_or(Malformed),
             Self::Integers => {
-                let numbers: Option<Vec<i64>> = Run::check(value, 1)?.elements().map(integer).collect();
+                let numbers: Option<Vec<i64>> =
+                    CompactRun::check(value, 1)?.elements().map(integer).collect();
                 let is_in_order = numbers.is_some_and(|numbers| numbers.is_sorted_by(|a, b| a < b));
                 if is_in_order { Ok(()) } else { Err(Malformed) }
             }

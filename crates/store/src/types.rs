@@ -33,7 +33,7 @@ use crate::{
     record::{Kind, WrongType},
     tree::{Builder, ByHash, Tree, Value},
     types::{
-        compact::{ENTRIES_MAX, Run, RunBuf},
+        compact::{CompactRun, ENTRIES_MAX, RunBuf},
         element::{Digits, Element},
         large::Body,
     },
@@ -195,12 +195,12 @@ impl<T> Form<T> {
 }
 
 /// Whether a compact collection with a limit of `entries_max` entries has room for one more.
-fn has_room(run: Run<'_>, entry: &[Element<'_>], entries_max: u32) -> bool {
+fn has_room(run: CompactRun<'_>, entry: &[Element<'_>], entries_max: u32) -> bool {
     run.len() < (entries_max as usize).min(ENTRIES_MAX) && has_bytes(run, entry)
 }
 
 /// Whether a compact collection stays within [`COMPACT_BYTES_MAX`] with this entry added.
-fn has_bytes(run: Run<'_>, entry: &[Element<'_>]) -> bool {
+fn has_bytes(run: CompactRun<'_>, entry: &[Element<'_>]) -> bool {
     run.bytes_len() + entry.iter().map(Element::encoded_len).sum::<usize>() <= COMPACT_BYTES_MAX
 }
 

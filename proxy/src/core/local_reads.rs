@@ -72,14 +72,14 @@ pub trait LocalReplicas {
 /// The runs that wait for their batches, by tag.
 #[derive(Debug, Default)]
 pub(super) struct Runs {
-    waiting: Slab<Run>,
-    spares: Vec<Run>,
+    waiting: Slab<LocalReadsRun>,
+    spares: Vec<LocalReadsRun>,
     /// The clients whose output has waited for further replies since the last sweep.
     pub(super) keeping: Vec<u64>,
 }
 
 #[derive(Debug, Default)]
-struct Run {
+struct LocalReadsRun {
     client: u64,
     since_us: u64,
     commands: Vec<RunCommand>,
@@ -93,7 +93,7 @@ struct Run {
 #[derive(Debug)]
 struct RunCommand {
     fast: FastCommand,
-    /// The indices of the command's keys in [`Run::slots`].
+    /// The indices of the command's keys in [`LocalReadsRun::slots`].
     keys: Range<usize>,
     /// Whether the command is a read in the batch.
     is_local: bool,
@@ -108,13 +108,13 @@ impl Runs {
         !self.keeping.is_empty()
     }
 
-    fn reuse(&mut self, mut run: Run) {
+    fn reuse(&mut self, mut run: LocalReadsRun) {
         if self.spares.len() < SPARES_MAX {
             run.commands.clear();
             run.slots.clear();
             run.args.clear();
             run.args.shrink_to(4 * RUN_KEYS_MAX);
-            self.spares.push(Run { taken: 0, ..run });
+            self.spares.push(LocalReadsRun { taken: 0, ..run });
         }
     }
 }
@@ -152,7 +152,7 @@ impl Proxy {
         client.forget_answered_writes();
         let is_ordered = client.session.is_ordered();
         let mut run = self.runs.spares.pop().unwrap_or_default();
-        let Run { commands, args, slots, .. } = &mut run;
+        let LocalReadsRun { commands, args, slots, .. } = &mut run;
         client.session.look_ahead_with_slots(
             &self.upstream,
             client.run_keys_max,
@@ -191,13 +191,14 @@ impl Proxy {
             return false;
         }
         (client.has_run, client.is_to_decode) = (true, false);
-        let tag = self.runs.waiting.insert(Run { client: id, since_us: self.upstream.now_us(), ..run });
+        let tag =
+            self.runs.waiting.insert(LocalReadsRun { client: id, since_us: self.upstream.now_us(), ..run });
         replicas.submit_reads(tag);
         true
     }
 
     /// Takes the commands of a run whose batch is ready, until the client has to wait. The rest joins a later run.
-    fn finish_run(&mut self, mut run: Run, replicas: &mut dyn LocalReplicas) {
+    fn finish_run(&mut self, mut run: LocalReadsRun, replicas: &mut dyn LocalReplicas) {
         let (id, waited_us) = (run.client, self.upstream.now_us().saturating_sub(run.since_us));
         if let Some(client) = self.clients.get_mut(id).filter(|client| client.session.is_ordered()) {
             client.has_run = false;
@@ -282,7 +283,7 @@ impl Client {
     /// Answers the reads of a run for as long as their replies are in order.
     fn answer_in_order(
         &mut self,
-        run: &mut Run,
+        run: &mut LocalReadsRun,
         waited_us: u64,
         is_atomic: bool,
         replicas: &mut dyn LocalReplicas,
@@ -343,7 +344,7 @@ impl Client {
         true
     }
 
-    fn end_run(&mut self, run: &Run) {
+    fn end_run(&mut self, run: &LocalReadsRun) {
         if let Some(last) = run.commands[..run.taken].last() {
             self.session.end_run(&last.fast);
         }

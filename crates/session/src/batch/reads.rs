@@ -36,7 +36,7 @@ pub enum Freshness {
 
 /// The reads that the host has.
 #[derive(Debug)]
-pub(super) struct Run {
+pub(super) struct SentReads {
     /// How many more reads may join; 0 between runs.
     room: usize,
     /// Most reads of the next run.
@@ -51,13 +51,13 @@ pub(super) struct Run {
     timeouts: BTreeMap<Slot, Vec<u8>>,
 }
 
-impl Default for Run {
+impl Default for SentReads {
     fn default() -> Self {
         Self { room: 0, limit: PIPELINE_MAX, first: 0, is_atomic: false, stale: 0, timeouts: BTreeMap::new() }
     }
 }
 
-impl Run {
+impl SentReads {
     /// Starts a run with the read at `position`.
     pub(super) fn begin(&mut self, position: usize, host: &dyn Host) {
         self.first = position;

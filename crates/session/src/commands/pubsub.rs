@@ -25,17 +25,17 @@ pub(crate) struct Message {
     /// `None` unless the message is a PUBLISH of a script or a transaction that has sequence numbers.
     pub(crate) sequenced: Option<Sequenced>,
     /// The script or transaction that has published the message, if that has sequence numbers.
-    pub(crate) run: Option<Arc<Run>>,
+    pub(crate) run: Option<Arc<SequencedRun>>,
 }
 
 /// A run with sequence numbers, which its partitions count as lost unless the hub confirms it.
 #[derive(Debug)]
-pub(crate) struct Run {
+pub(crate) struct SequencedRun {
     pub(crate) sequence_numbers: Arc<[u8]>,
     unpublished: AtomicUsize,
 }
 
-impl Run {
+impl SequencedRun {
     /// Counts a message that a leader has acknowledged, and returns whether that was the last one.
     pub(crate) fn count_published(&self) -> bool {
         self.unpublished.fetch_sub(1, Ordering::Relaxed) == 1
@@ -53,7 +53,7 @@ pub(crate) struct Sequenced {
 /// Gives the sequence numbers of one run to each of its messages: first those of its scripts, then those queued in MULTI.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SequenceCounter {
-    run: Option<Arc<Run>>,
+    run: Option<Arc<SequencedRun>>,
     /// The number of the run's messages that keep the order of commits, and how many of them are sequenced.
     ordered: usize,
     sequenced: usize,
@@ -62,7 +62,8 @@ pub(crate) struct SequenceCounter {
 impl SequenceCounter {
     /// `are_shard` says for each message of the run whether it goes to a shard channel.
     pub(crate) fn new(sequence_numbers: &[u8], are_shard: &[bool]) -> Self {
-        let run = Run { sequence_numbers: sequence_numbers.into(), unpublished: are_shard.len().into() };
+        let run =
+            SequencedRun { sequence_numbers: sequence_numbers.into(), unpublished: are_shard.len().into() };
         let ordered = are_shard.iter().filter(|is_shard| !**is_shard).count();
         Self { run: Some(Arc::new(run)), ordered, sequenced: 0 }
     }

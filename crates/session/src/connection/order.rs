@@ -2,7 +2,7 @@
 //!
 //! Under `key`, commands on different keys may overtake each other, and this module does nothing. Under `connection`, a proxy
 //! orders its commands on keys in [batches](crate::batch). Any other command, and each one on a cluster port, is handed on only
-//! if all unanswered ones are in the same [`Run`]. Otherwise it waits for their replies.
+//! if all unanswered ones are in the same [`CommandGroup`]. Otherwise it waits for their replies.
 //!
 //! The commands of a run keep their order without waiting. A partition executes a connection's writes in order, and its
 //! reads in order and after its earlier writes. A write could pass an earlier read, so a write that follows a read
@@ -25,7 +25,7 @@ enum PipelineOrder {
 
 /// Consecutive commands that may be unanswered at the same time under `connection`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Run {
+enum CommandGroup {
     /// Writes of one slot.
     Writes(OrderedSlot),
     /// Reads of one slot, which may follow writes of that slot.
@@ -48,7 +48,7 @@ enum OrderedSlot {
     Unsharded(Slot),
 }
 
-impl Run {
+impl CommandGroup {
     /// Whether a command of the kind `next` may be sent while the commands of this run are unanswered.
     fn admits(self, next: Self) -> bool {
         match (self, next) {
@@ -66,7 +66,7 @@ pub(crate) struct Order {
     /// What CLIENT ORDER has chosen; `None` to follow the setting.
     chosen: Option<PipelineOrder>,
     /// The run of the unanswered commands; `None` if they were sent under `key` or in a batch.
-    run: Option<Run>,
+    run: Option<CommandGroup>,
 }
 
 impl Order {
@@ -119,7 +119,7 @@ impl Session {
     /// partition, on which a later command could overtake them.
     pub fn await_unanswered(&mut self) {
         if self.replies.unanswered() != 0 {
-            self.connection.order.run = Some(Run::BeforeSplit);
+            self.connection.order.run = Some(CommandGroup::BeforeSplit);
         }
     }
 
@@ -147,7 +147,7 @@ impl Session {
 
     /// Whether the command at `start` must wait for the unanswered ones. If not, it is recorded as part of their run.
     pub(crate) fn waits_for_order(&mut self, dispatch: &Dispatch, start: usize) -> bool {
-        if self.connection.order.run == Some(Run::BeforeSplit) && self.replies.unanswered() != 0 {
+        if self.connection.order.run == Some(CommandGroup::BeforeSplit) && self.replies.unanswered() != 0 {
             return true;
         }
         if self.connection.pipeline_order() == PipelineOrder::Key {
@@ -166,21 +166,22 @@ impl Session {
     /// The run that the command at `start` belongs to; `None` if it is only queued, or if the session answers it itself.
     /// Subscriptions and WAIT have none either, because the hub starts them after all earlier commands in any case.
     #[expect(clippy::disallowed_methods, reason = "channels have no implied tags")]
-    fn run_of(&self, dispatch: &Dispatch, start: usize) -> Option<Run> {
+    fn run_of(&self, dispatch: &Dispatch, start: usize) -> Option<CommandGroup> {
         let ordered = |slot| {
             unsharded_slot(self.connection.database)
                 .map_or(OrderedSlot::Sharded(slot), OrderedSlot::Unsharded)
         };
         let of_slots = |slots, is_write| match slots {
-            Slots::One(slot) if is_write => Run::Writes(ordered(slot)),
-            Slots::One(slot) => Run::Reads(ordered(slot)),
-            Slots::None | Slots::Many => Run::Alone,
+            Slots::One(slot) if is_write => CommandGroup::Writes(ordered(slot)),
+            Slots::One(slot) => CommandGroup::Reads(ordered(slot)),
+            Slots::None | Slots::Many => CommandGroup::Alone,
         };
         let spec = dispatch.executes()?;
         if let Some(multi) = &self.multi {
             // Watched keys may be in other slots, and the connection's own commands may publish.
             let is_alone = multi.is_mixed || !self.watched.is_empty();
-            let run = if is_alone { Run::Alone } else { of_slots(multi.slots(), multi.spec().is_write) };
+            let run =
+                if is_alone { CommandGroup::Alone } else { of_slots(multi.slots(), multi.spec().is_write) };
             return (spec.command == Command::Exec).then_some(run);
         }
         match dispatch {
@@ -188,15 +189,15 @@ impl Session {
             Dispatch::Host(..)
                 if spec.scope == Scope::Cursor && unsharded_slot(self.connection.database).is_none() =>
             {
-                Some(Run::Alone)
+                Some(CommandGroup::Alone)
             }
             Dispatch::Host(_, slots) => Some(of_slots(*slots, spec.is_write)),
-            Dispatch::MetaRequest(..) => Some(Run::Alone),
+            Dispatch::MetaRequest(..) => Some(CommandGroup::Alone),
             _ if spec.command == Command::SPublish => {
                 let channel = Args::new(&self.decoder, &self.input[start..], 0).get(1);
-                Some(Run::ShardPublications(slot_of(channel)))
+                Some(CommandGroup::ShardPublications(slot_of(channel)))
             }
-            _ => pubsub::is_publication(spec).then_some(Run::Publications),
+            _ => pubsub::is_publication(spec).then_some(CommandGroup::Publications),
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::{
     task::{BYTES_PER_STEP, CHANGE, SEARCH},
     types::{
         Collection, Form,
-        compact::{Run, RunBuf},
+        compact::{CompactRun, RunBuf},
         large::Large,
     },
 };
@@ -111,7 +111,7 @@ impl Store {
                 let memory = core::mem::take(&mut self.memory);
                 let record = self.record(place, at);
                 let (kind, expires_at_ms) = (record.kind(), record.expires_at_ms());
-                let run = RunBuf::of(Run::new(record.stored()), memory);
+                let run = RunBuf::of(CompactRun::new(record.stored()), memory);
                 let size = (run.as_run().len(), run.as_run().bytes_len());
                 (C::open(kind, Form::Compact(run), thresholds), expires_at_ms, size)
             }

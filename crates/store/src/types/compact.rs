@@ -24,7 +24,7 @@ const SKIPPED_PER_STEP: usize = 8;
 
 /// A read-only view of a run. Positions in it are byte offsets.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Run<'a>(&'a [u8]);
+pub(crate) struct CompactRun<'a>(&'a [u8]);
 
 /// An owned run that is being built or changed. Positions in it are byte offsets.
 #[derive(Debug, Clone)]
@@ -57,7 +57,7 @@ impl<'a> Iterator for Elements<'a> {
     }
 }
 
-impl<'a> Run<'a> {
+impl<'a> CompactRun<'a> {
     /// A run without entries.
     pub(crate) const EMPTY: Self = Self(&[0; HEAD_BYTES]);
 
@@ -150,12 +150,12 @@ impl<'a> Run<'a> {
 impl RunBuf {
     /// Creates an empty run, reusing the buffer `memory`.
     pub(crate) fn new(memory: Vec<u8>) -> Self {
-        Self::of(Run::EMPTY, memory)
+        Self::of(CompactRun::EMPTY, memory)
     }
 
     /// Copies a run into the buffer `memory`.
     #[inline]
-    pub(crate) fn of(run: Run<'_>, mut memory: Vec<u8>) -> Self {
+    pub(crate) fn of(run: CompactRun<'_>, mut memory: Vec<u8>) -> Self {
         memory.clear();
         memory.extend_from_slice(run.0);
         Self { bytes: memory }
@@ -163,8 +163,8 @@ impl RunBuf {
 
     /// A read-only view.
     #[inline]
-    pub(crate) fn as_run(&self) -> Run<'_> {
-        Run(self.as_bytes())
+    pub(crate) fn as_run(&self) -> CompactRun<'_> {
+        CompactRun(self.as_bytes())
     }
 
     /// The encoded run, including the header.
@@ -299,7 +299,7 @@ mod tests {
                 }
                 prop_assert_eq!(run.as_run().len(), model.len());
                 prop_assert!(run.as_run().elements().eq(model.iter().map(|text| element(text))));
-                prop_assert_eq!(Run::check(run.as_bytes(), 1).is_ok(), !model.is_empty());
+                prop_assert_eq!(CompactRun::check(run.as_bytes(), 1).is_ok(), !model.is_empty());
             }
             for text in &model {
                 let at = run.as_run().find(element(text), 1).expect("what was added is found");
@@ -314,11 +314,11 @@ mod tests {
         let mut run = RunBuf::new(Vec::new());
         run.push(&[element("field"), element("1000")]);
         let bytes = run.as_bytes();
-        assert!(Run::check(bytes, 2).is_ok());
-        assert!(Run::check(bytes, 1).is_err());
+        assert!(CompactRun::check(bytes, 2).is_ok());
+        assert!(CompactRun::check(bytes, 1).is_err());
         for len in 0..bytes.len() {
-            assert!(Run::check(&bytes[..len], 2).is_err());
+            assert!(CompactRun::check(&bytes[..len], 2).is_err());
         }
-        assert!(Run::check(&[0, 0], 1).is_err(), "an empty collection is no key");
+        assert!(CompactRun::check(&[0, 0], 1).is_err(), "an empty collection is no key");
     }
 }

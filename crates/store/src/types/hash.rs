@@ -6,7 +6,7 @@ use crate::{
     task::SEARCH,
     tree::{self, Text},
     types::{
-        compact::{ENTRIES_MAX, Elements, Run, RunBuf},
+        compact::{CompactRun, ENTRIES_MAX, Elements, RunBuf},
         element::{Digits, Element},
         large::{Body, Fields},
         large_hash::{Field, LargeHash, is_due},
@@ -23,7 +23,7 @@ pub(crate) struct Hash<'a>(View<'a>);
 
 #[derive(Debug, Clone, Copy)]
 enum View<'a> {
-    Compact(Run<'a>),
+    Compact(CompactRun<'a>),
     Large(&'a Fields),
     /// A large hash that has fields with an expiry, and the time at which it is viewed.
     Timed(&'a LargeHash, u64),
@@ -48,13 +48,13 @@ pub(crate) struct HashMut {
 impl Default for Hash<'_> {
     /// An empty hash, which stands for a missing key.
     fn default() -> Self {
-        Self::compact(Run::EMPTY)
+        Self::compact(CompactRun::EMPTY)
     }
 }
 
 impl<'a> Hash<'a> {
     /// A view of a compact hash.
-    pub(crate) fn compact(run: Run<'a>) -> Self {
+    pub(crate) fn compact(run: CompactRun<'a>) -> Self {
         Self(View::Compact(run))
     }
 

@@ -8,7 +8,7 @@ use crate::{
     task::SEARCH,
     tree::{Appender, Forward, Reversed},
     types::{
-        compact::{Run, RunBuf},
+        compact::{CompactRun, RunBuf},
         element::Element,
         large::{Body, Items},
     },
@@ -32,7 +32,7 @@ pub(crate) struct List<'a>(View<'a>);
 
 #[derive(Debug, Clone, Copy)]
 enum View<'a> {
-    Compact(Run<'a>),
+    Compact(CompactRun<'a>),
     Large(&'a Items),
 }
 
@@ -46,13 +46,13 @@ pub(crate) struct ListMut {
 impl Default for List<'_> {
     /// An empty list, which stands for a missing key.
     fn default() -> Self {
-        Self::compact(Run::EMPTY)
+        Self::compact(CompactRun::EMPTY)
     }
 }
 
 impl<'a> List<'a> {
     /// A view of a compact list.
-    pub(crate) fn compact(run: Run<'a>) -> Self {
+    pub(crate) fn compact(run: CompactRun<'a>) -> Self {
         Self(View::Compact(run))
     }
 

@@ -6,7 +6,7 @@ use crate::{
     task::SEARCH,
     tree,
     types::{
-        compact::{Elements, Run, RunBuf},
+        compact::{CompactRun, Elements, RunBuf},
         element::Element,
         large::{Body, Members},
     },
@@ -22,7 +22,7 @@ pub(crate) struct Set<'a>(View<'a>);
 
 #[derive(Debug, Clone, Copy)]
 enum View<'a> {
-    Compact(Run<'a>),
+    Compact(CompactRun<'a>),
     Large(&'a Members),
 }
 
@@ -54,13 +54,13 @@ pub(crate) fn integer(member: Element<'_>) -> Option<i64> {
 impl Default for Set<'_> {
     /// An empty set, which stands for a missing key.
     fn default() -> Self {
-        Self::compact(Run::EMPTY)
+        Self::compact(CompactRun::EMPTY)
     }
 }
 
 impl<'a> Set<'a> {
     /// A view of a compact set.
-    pub(crate) fn compact(run: Run<'a>) -> Self {
+    pub(crate) fn compact(run: CompactRun<'a>) -> Self {
         Self(View::Compact(run))
     }
 
@@ -252,7 +252,7 @@ impl SetMut {
 }
 
 /// The offset at which to insert an integer into an ascending run; `None` if it is already there.
-fn place_in_order(run: Run<'_>, number: i64) -> Option<usize> {
+fn place_in_order(run: CompactRun<'_>, number: i64) -> Option<usize> {
     let mut at = run.start();
     for other in run.elements() {
         match integer(other) {

@@ -8,7 +8,7 @@ use crate::{
     task::{BYTES_PER_STEP, CHANGE, Pace, SEARCH},
     tree::{Appender, Boundary, Builder, ByScore, Forward, Reversed, place_of},
     types::{
-        compact::{Run, RunBuf},
+        compact::{CompactRun, RunBuf},
         element::{Element, Malformed},
         large::Body,
         large_sorted_set::{LargeSortedSet, SortedSetBuilder},
@@ -25,7 +25,7 @@ pub(crate) struct SortedSet<'a>(View<'a>);
 
 #[derive(Debug, Clone, Copy)]
 enum View<'a> {
-    Compact(Run<'a>),
+    Compact(CompactRun<'a>),
     Large(&'a LargeSortedSet),
 }
 
@@ -73,13 +73,13 @@ pub(crate) struct SortedSetMut {
 impl Default for SortedSet<'_> {
     /// An empty sorted set, which stands for a missing key.
     fn default() -> Self {
-        Self::compact(Run::EMPTY)
+        Self::compact(CompactRun::EMPTY)
     }
 }
 
 impl<'a> SortedSet<'a> {
     /// A view of a compact sorted set.
-    pub(crate) fn compact(run: Run<'a>) -> Self {
+    pub(crate) fn compact(run: CompactRun<'a>) -> Self {
         Self(View::Compact(run))
     }
 
@@ -93,7 +93,7 @@ impl<'a> SortedSet<'a> {
     /// # Errors
     /// The value is malformed, repeats a member, or is out of order.
     pub(crate) fn check(value: &[u8]) -> Result<(), Malformed> {
-        let mut elements = Run::check(value, WIDTH)?.elements();
+        let mut elements = CompactRun::check(value, WIDTH)?.elements();
         let mut builder = SortedSetBuilder::default();
         while let (Some(member), Some(score)) = (elements.next(), elements.next()) {
             builder.push_checked(member, score)?;

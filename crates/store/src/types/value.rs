@@ -5,7 +5,7 @@ use crate::{
     record::{Kind, WrongType},
     types::{
         Collection, Form, Hash, List, Set, SortedSet,
-        compact::{Run, RunBuf},
+        compact::{CompactRun, RunBuf},
         large::Body,
         stream::Stream,
     },
@@ -46,7 +46,7 @@ impl<'a> Value<'a> {
     pub(crate) fn hash(self) -> Result<Hash<'a>, WrongType> {
         match self {
             Self::Missing => Ok(Hash::default()),
-            Self::Stored(Kind::Hash, bytes) => Ok(Hash::compact(Run::new(bytes))),
+            Self::Stored(Kind::Hash, bytes) => Ok(Hash::compact(CompactRun::new(bytes))),
             Self::Large(Body::Hash(fields)) => Ok(Hash::large(fields)),
             _ => Err(WrongType),
         }
@@ -57,7 +57,7 @@ impl<'a> Value<'a> {
     pub(crate) fn set(self) -> Result<Set<'a>, WrongType> {
         match self {
             Self::Missing => Ok(Set::default()),
-            Self::Stored(Kind::Set | Kind::Integers, bytes) => Ok(Set::compact(Run::new(bytes))),
+            Self::Stored(Kind::Set | Kind::Integers, bytes) => Ok(Set::compact(CompactRun::new(bytes))),
             Self::Large(Body::Set(members)) => Ok(Set::large(members)),
             _ => Err(WrongType),
         }
@@ -68,7 +68,7 @@ impl<'a> Value<'a> {
     pub(crate) fn list(self) -> Result<List<'a>, WrongType> {
         match self {
             Self::Missing => Ok(List::default()),
-            Self::Stored(Kind::List, bytes) => Ok(List::compact(Run::new(bytes))),
+            Self::Stored(Kind::List, bytes) => Ok(List::compact(CompactRun::new(bytes))),
             Self::Large(Body::List(items)) => Ok(List::large(items)),
             _ => Err(WrongType),
         }
@@ -79,7 +79,7 @@ impl<'a> Value<'a> {
     pub(crate) fn sorted_set(self) -> Result<SortedSet<'a>, WrongType> {
         match self {
             Self::Missing => Ok(SortedSet::default()),
-            Self::Stored(Kind::SortedSet, bytes) => Ok(SortedSet::compact(Run::new(bytes))),
+            Self::Stored(Kind::SortedSet, bytes) => Ok(SortedSet::compact(CompactRun::new(bytes))),
             Self::Large(Body::SortedSet(scored)) => Ok(SortedSet::large(scored)),
             _ => Err(WrongType),
         }
@@ -100,7 +100,7 @@ impl<'a> Value<'a> {
         match self {
             Self::Missing => (0, 0),
             Self::Stored(kind, bytes) if kind.is_flat() || kind == Kind::Lock => (1, bytes.len()),
-            Self::Stored(_, bytes) => (Run::new(bytes).len(), bytes.len()),
+            Self::Stored(_, bytes) => (CompactRun::new(bytes).len(), bytes.len()),
             Self::Large(body) => (body.sum().len as usize, body.sum().bytes as usize),
         }
     }
@@ -110,7 +110,7 @@ impl<'a> Value<'a> {
         match self {
             Self::Missing => C::new(thresholds, Vec::new()),
             Self::Stored(kind, bytes) => {
-                C::open(kind, Form::Compact(RunBuf::of(Run::new(bytes), Vec::new())), thresholds)
+                C::open(kind, Form::Compact(RunBuf::of(CompactRun::new(bytes), Vec::new())), thresholds)
             }
             Self::Large(body) => C::open(body.kind(), Form::Large(body.share()), thresholds),
         }

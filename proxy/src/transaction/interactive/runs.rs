@@ -13,7 +13,7 @@
 
 use super::calls::{Call, Calls};
 use super::context::{CallMode, Context};
-use super::script::{self, Ended, Run, SLICE_UNITS, Waiting};
+use super::script::{self, Ended, ProxyScriptRun, SLICE_UNITS, Waiting};
 use super::{Pace, Request, Stop, commands};
 use crate::transaction::plan::is_about_all_keys;
 use ringfort_lua::Step;
@@ -42,7 +42,7 @@ pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) 
 }
 
 enum State {
-    Running(Box<Run>),
+    Running(Box<ProxyScriptRun>),
     Ended(Ended),
 }
 
@@ -265,7 +265,7 @@ impl Runs {
         self.running(i).map(|run| run.answer(reply, work))
     }
 
-    fn running(&mut self, i: usize) -> Result<&mut Run, Stop> {
+    fn running(&mut self, i: usize) -> Result<&mut ProxyScriptRun, Stop> {
         if let State::Running(run) = &mut self.states[i] { Ok(run) } else { Err(Stop::malformed()) }
     }
 }

@@ -32,7 +32,7 @@ const ERROR_BYTES_MAX: usize = 1024;
 /// Recorded slots beyond which a script counts as having used all that its group holds.
 const RECORDED_SLOTS_MAX: usize = 4096;
 
-/// The engine's [`Host`]. It answers what it can at once, and keeps any other command for [`Run::take_waiting`].
+/// The engine's [`Host`]. It answers what it can at once, and keeps any other command for [`ProxyScriptRun::take_waiting`].
 struct ScriptHost {
     client: ScriptClient,
     tags: ImpliedTags,
@@ -53,7 +53,7 @@ pub(super) enum Waiting {
     TooManyMessages,
 }
 
-pub(super) struct Run {
+pub(super) struct ProxyScriptRun {
     engine: Box<Engine>,
     host: ScriptHost,
     pub(super) ticket: Ticket,
@@ -89,7 +89,7 @@ impl Ended {
 pub(super) async fn start(
     context: &mut Context,
     command: &ClientCommand<'_>,
-) -> Result<Result<Run, Vec<u8>>, Stop> {
+) -> Result<Result<ProxyScriptRun, Vec<u8>>, Stop> {
     let (name, rules) = (command.spec.command, context.map.rules());
     let mut args: Vec<_> = command.args.rest().collect();
     // The last argument of a function call is the version of the libraries that this proxy knew.
@@ -118,7 +118,8 @@ pub(super) async fn start(
     };
     let flags = started.as_ref().ok().and_then(|(_, flags)| *flags);
     let permissions = ScriptPermissions::new(command.spec.command, flags);
-    let run = started.and_then(|(engine, _)| Run::new(context, command, keys, engine, permissions));
+    let run =
+        started.and_then(|(engine, _)| ProxyScriptRun::new(context, command, keys, engine, permissions));
     if run.is_ok()
         && permissions.needs_free_memory()
         && let Some(error) = refusal_of_writes(context).await?
@@ -203,7 +204,7 @@ fn check_limits(engine: &Engine, error: &[u8]) -> Result<(), Stop> {
     Err(Stop::refused(script_client::nothing_changed(&error[..error.len().min(ERROR_BYTES_MAX)], limit)))
 }
 
-impl Run {
+impl ProxyScriptRun {
     fn new(
         context: &mut Context,
         command: &ClientCommand<'_>,

@@ -39,7 +39,7 @@ use ringfort_wire::monitored::{LIST_BYTES_MAX, ListBuilder};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::script::{LOADED, NO_SCRIPT, count_keys, named_slot};
 use ringfort_wire::transaction::Commands;
-use run::Run;
+use run::ScriptRun;
 use std::sync::{Arc, Weak};
 
 /// Stands for the slot of a transaction without keys. It is outside the range of real slots.
@@ -573,7 +573,7 @@ impl Scripts {
         mut script_context: ScriptContext,
         invocation: Invocation<'_>,
         protocol: Protocol,
-    ) -> Result<Run, StartError> {
+    ) -> Result<ScriptRun, StartError> {
         let (script, keys, arguments) = invocation.split()?;
         script_context.confine(invocation.database, keys, keyspace.store())?;
         // Below this level a run cannot be undone. In an unsharded database only FLUSHALL and SWAPDB need more.
@@ -633,7 +633,7 @@ impl Scripts {
                 effects.add_evaluated(script);
             }
         }
-        Ok(Run::new(engine, calls))
+        Ok(ScriptRun::new(engine, calls))
     }
 
     /// Appends what is replicated: the budget's units and bytes and the trace (8 each), then the bodies and the libraries.

@@ -26,7 +26,7 @@ use ringfort_wire::request::CommandBody;
 use ringfort_wire::script::NO_SCRIPT;
 use ringfort_wire::transaction::Commands;
 pub(super) use run::COMMAND_STEPS;
-use run::Run;
+use run::ExecRun;
 
 const NO_USAGE: &str =
     "ERR OBJECT FREQ and IDLETIME are not known in a transaction that writes; ask outside of it";
@@ -45,7 +45,7 @@ impl PartitionMachine {
         let start = self.begin_exec(args, context.log_time_ms, true, reply)?;
         // Scramble the seed, or these commands would draw the same sequence as the entry's next operations.
         let context = ApplyContext { seed: context.seed.swap_bytes(), ..context };
-        let mut run = Run::new(self, args[1], context, self.rules, growth, start, steps);
+        let mut run = ExecRun::new(self, args[1], context, self.rules, growth, start, steps);
         if body.is_batch() {
             run.batch_guard = Some(BatchGuard::new(false));
         }
@@ -117,7 +117,7 @@ impl PartitionMachine {
         };
         let unlogged = ApplyContext { log_time_ms: context.now_ms, seed: 0 };
         let mut run =
-            Run::new(self, args[1], unlogged, self.read_rules(), GrowthLimit::NONE, start, context.steps);
+            ExecRun::new(self, args[1], unlogged, self.read_rules(), GrowthLimit::NONE, start, context.steps);
         let keyspace = &mut hiding_expired(&self.store, context, &mut expired);
         let task = match run.run_first_slices(keyspace, args[1], reply) {
             Ok(is_done) => (!is_done).then(|| run.into_task(args[1], Some(context), reply)),

@@ -43,7 +43,7 @@ impl LossTimes {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Run {
+struct UnconfirmedRun {
     /// The log entry in which the run took effect.
     index: u64,
     /// The classes of its channels, as bits.
@@ -54,7 +54,7 @@ struct Run {
 #[derive(Debug, Default)]
 pub(super) struct UnconfirmedRuns {
     /// By number first, so that the oldest run is at the front.
-    runs: BTreeMap<(u64, Sequence), Run>,
+    runs: BTreeMap<(u64, Sequence), UnconfirmedRun>,
     forgotten: LossTimes,
 }
 
@@ -66,7 +66,8 @@ impl UnconfirmedRuns {
             self.forgotten.add(number, oldest.classes);
             self.runs.pop_first();
         }
-        self.runs.insert((sequence_number.number, sequence_number.sequence), Run { index, classes });
+        self.runs
+            .insert((sequence_number.number, sequence_number.sequence), UnconfirmedRun { index, classes });
     }
 
     pub(super) fn confirm(&mut self, sequence_number: SequenceNumber) {
@@ -117,7 +118,9 @@ impl UnconfirmedRuns {
 
     pub(super) fn decode(r: &mut Reader<'_>) -> Result<Self, WireError> {
         let runs = (0..r.u32()?)
-            .map(|_| Ok(((r.u64()?, Sequence(r.u16()?)), Run { index: r.u64()?, classes: r.u64()? })))
+            .map(|_| {
+                Ok(((r.u64()?, Sequence(r.u16()?)), UnconfirmedRun { index: r.u64()?, classes: r.u64()? }))
+            })
             .collect::<Result<_, WireError>>()?;
         let forgotten = (0..r.u8()?).map(|_| Ok((r.u8()?, r.u64()?))).collect::<Result<_, WireError>>()?;
         Ok(Self { runs, forgotten: LossTimes(forgotten) })

@@ -25,7 +25,7 @@ const SHORT_LEN_MAX: usize = 64;
 const JOINS_MAX: usize = 5;
 
 #[derive(Debug, Clone, Copy)]
-struct Run {
+struct RegisterRun {
     rank: u8,
     len: usize,
     bytes: usize,
@@ -33,7 +33,7 @@ struct Run {
 
 /// The run that contains a given register.
 struct Found {
-    run: Run,
+    run: RegisterRun,
     /// Offset of the run in the sketch.
     at: usize,
     /// Offset of the previous run, or of this one if it is the first.
@@ -42,7 +42,7 @@ struct Found {
     passed: usize,
 }
 
-impl Run {
+impl RegisterRun {
     /// Decodes the run at the start of `bytes`; `None` if they are empty or truncated.
     #[inline]
     fn read(bytes: &[u8]) -> Option<Self> {
@@ -65,7 +65,7 @@ impl Run {
 /// The runs do not cover exactly all registers.
 pub(super) fn each_run(mut runs: &[u8], mut take: impl FnMut(Range<usize>, u8)) -> Result<(), SketchError> {
     let mut index = 0;
-    while let Some(run) = Run::read(runs).filter(|run| index + run.len <= REGISTERS_LEN) {
+    while let Some(run) = RegisterRun::read(runs).filter(|run| index + run.len <= REGISTERS_LEN) {
         take(index..index + run.len, run.rank);
         (index, runs) = (index + run.len, &runs[run.bytes..]);
     }
@@ -103,7 +103,7 @@ fn find(sketch: &[u8], index: usize) -> Option<Found> {
         {
             (at, before_at, passed) = (at + bytes, at + bytes - 1, passed - len);
         }
-        let run = Run::read(&sketch[at..])?;
+        let run = RegisterRun::read(&sketch[at..])?;
         if passed < run.len {
             return Some(Found { run, at, before_at, passed });
         }
@@ -140,8 +140,8 @@ fn encode(rank: u8, len: usize) -> impl Iterator<Item = u8> + Clone {
 /// Merges adjacent runs of equal rank, starting at offset `at`.
 fn join(sketch: &mut Vec<u8>, mut at: usize) {
     for _ in 0..JOINS_MAX {
-        let Some(run) = Run::read(&sketch[at..]) else { return };
-        match Run::read(&sketch[at + run.bytes..]) {
+        let Some(run) = RegisterRun::read(&sketch[at..]) else { return };
+        match RegisterRun::read(&sketch[at + run.bytes..]) {
             Some(next) if run.rank != 0 && run.rank == next.rank && run.len + next.len <= RANKED_LEN_MAX => {
                 sketch.splice(at..at + 2, encode(run.rank, run.len + next.len));
             }

@@ -52,7 +52,7 @@ pub(crate) struct Running {
     pub(crate) bytes: AtomicUsize,
 }
 
-pub(super) struct Run {
+pub(super) struct ScriptRun {
     engine: Box<Engine>,
     calls: Calls,
     /// Why the run is aborted. Once the run has ended, this has the engine's whole error.
@@ -62,14 +62,14 @@ pub(super) struct Run {
 /// A run that needs more turns.
 pub(in crate::shard::machine) struct Suspended {
     /// `None` once the run has ended.
-    run: Option<Run>,
+    run: Option<ScriptRun>,
     scripts: Scripts,
     /// `None` for a logged script.
     read: Option<ReadContext>,
     running: Arc<Running>,
 }
 
-impl Run {
+impl ScriptRun {
     pub(super) fn new(engine: Box<Engine>, calls: Calls) -> Self {
         Self { engine, calls, abort: None }
     }

@@ -19,7 +19,7 @@ use super::DISCARDED;
 use super::batch_guard::BatchGuard;
 use super::expiry::TryExpiry;
 use super::install::{Install, can_be_overlaid};
-use super::run::Run;
+use super::run::ExecRun;
 use super::tried_writes::{TriedWrites, under_hold};
 use crate::shard::machine::always_ok::is_always_ok;
 use crate::shard::machine::distributed::{
@@ -80,7 +80,7 @@ struct DryRun {
     /// Steps per slice.
     steps: usize,
     phase: Phase,
-    run: Run,
+    run: ExecRun,
     expiry: TryExpiry,
     growth: Growth,
     protocol: Protocol,
@@ -210,7 +210,7 @@ impl PartitionMachine {
         let run = self.under_limit(deciding, |machine| {
             machine.begin_exec(&args, granted.time_ms, true, &mut ReplyWriter::new(&mut out, protocol))?;
             let context = ApplyContext { log_time_ms: granted.time_ms, seed };
-            Some(Run::new(machine, args[1], context, granted.rules, limit.run, 0, steps))
+            Some(ExecRun::new(machine, args[1], context, granted.rules, limit.run, 0, steps))
         });
         let Some(mut run) = run else {
             name_node(&mut out, claim.full_node.as_deref().unwrap_or_default());

@@ -27,7 +27,7 @@ const TRIED_FRAMING_BYTES: usize = 13;
 const OVER_BUDGET: &[u8] = b"ERR the transaction exceeded its budget";
 
 /// The progress of a transaction through its commands.
-pub(super) struct Run {
+pub(super) struct ExecRun {
     /// The seed is that of the last started command.
     context: ApplyContext,
     prefetched: PrefetchedCommands,
@@ -64,7 +64,7 @@ enum Unfinished {
     Script(Box<Suspended>),
 }
 
-impl Run {
+impl ExecRun {
     /// Prepares a run whose reply begins at `start`.
     #[inline]
     pub(super) fn new(
