@@ -34,7 +34,7 @@ struct Table {
 
 impl Table {
     fn new(placement: &Placement, partitions: PartitionCount) -> Self {
-        let leaders = placement.partitions.iter().map(|seats| number(&seats.leader)).collect();
+        let leaders = placement.partitions.iter().map(|replica_set| number(&replica_set.leader)).collect();
         Self { partitions, leaders }
     }
 }
@@ -134,8 +134,8 @@ fn owners(lookup: &impl Lookup) -> Owners {
 }
 
 fn replicas(placement: &Placement, count: u16) -> Owners {
-    let seats = |key: Vec<u8>| &placement.partitions[usize::from(partitions(count).of(slot_of(&key)).0)];
-    keys().map(|key| seats(key).replicas.iter().map(number).collect()).collect()
+    let assigned = |key: Vec<u8>| &placement.partitions[usize::from(partitions(count).of(slot_of(&key)).0)];
+    keys().map(|key| assigned(key).replicas.iter().map(number).collect()).collect()
 }
 
 /// The number of keys on the fullest node, divided by the mean.

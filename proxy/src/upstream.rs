@@ -390,8 +390,8 @@ impl Upstream {
             let Some(group) = map.groups.get(usize::from(partition.owners.start)) else { continue };
             // Keep the believed leader as long as it has a replica: the map names only the preferred leader, which may
             // not be the actual one.
-            let is_seated = |n: usize| group.replica_on(&self.nodes[n].id).is_some();
-            if !partition.leader.is_some_and(is_seated) {
+            let is_placed = |n: usize| group.replica_on(&self.nodes[n].id).is_some();
+            if !partition.leader.is_some_and(is_placed) {
                 partition.leader = self.nodes.iter().position(|node| node.id == *group.wanted_leader());
             }
         }

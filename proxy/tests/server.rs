@@ -8,7 +8,7 @@ use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_testing::client::Client;
 use ringfort_wire::frame::clock::{ClockReply, ClockRequest};
 use ringfort_wire::hello::{Channel, HelloAck, Responder};
-use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
+use ringfort_wire::map::{MapGroup, MapNode, MapReplica};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::secret::NONCE_BYTES;
 use ringfort_wire::{ClusterMap, FrameKind, MetaAnswer, Reply, Request, RequestKind, Status, frame};
@@ -108,7 +108,7 @@ impl Node {
 
     fn map(&self) -> ClusterMap {
         let id = NodeId(self.id.to_owned());
-        let group = || MapGroup::new(vec![MapSeat { node: id.clone(), replica: 1 }], id.clone());
+        let group = || MapGroup::new(vec![MapReplica { node: id.clone(), id: 1 }], id.clone());
         ClusterMap {
             cluster_id: 9,
             name: "test".to_owned(),

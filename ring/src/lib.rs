@@ -13,7 +13,7 @@ pub mod slot;
 mod tags;
 pub mod zones;
 
-pub use placement::{NodeSpec, PlaceError, Placement, Seats, minimum_moves, place, place_by_shares};
+pub use placement::{NodeSpec, PlaceError, Placement, ReplicaSet, minimum_moves, place, place_by_shares};
 pub use plan::{Move, Plan, plan};
 pub use ring::{HashRing, TOKENS_PER_WEIGHT, WEIGHT_MAX};
 pub use slot::{

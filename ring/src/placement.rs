@@ -10,8 +10,8 @@
 //! 4. As few pairs of a partition's replicas as possible share a zone.
 //! 5. As few replicas as possible move. This exceeds the bound of [`minimum_moves`] only if zones force it, after a
 //!    change of the zones or their shares, or if a node's share is nearly P, so that it must join partitions that have
-//!    no free seat.
-//! 6. The seats that are left after rounding all shares down go to the nodes with the largest remainders.
+//!    no room for another replica.
+//! 6. The replicas that are left after rounding all shares down go to the nodes with the largest remainders.
 //! 7. Partitions get the nodes that come first clockwise on the ring.
 //!
 //! Leaders are chosen afterwards. Every node leads the floor or the ceiling of its weighted share of the P partitions,
@@ -26,7 +26,7 @@
 
 use crate::flow::{Candidate, Problem, Share};
 use crate::ring::WEIGHT_MAX;
-use crate::zones::zone_seats_max;
+use crate::zones::zone_replicas_max;
 use crate::{HashRing, NodeId, PartitionCount};
 
 /// Maximum number of nodes in a cluster. Placement costs O(P x R x nodes^2), and fewer than 4 partitions per node
@@ -46,7 +46,7 @@ pub struct NodeSpec {
 
 /// The nodes of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Seats {
+pub struct ReplicaSet {
     /// The nodes that hold a replica, without duplicates and ordered by id.
     pub replicas: Vec<NodeId>,
     /// The preferred leader, which is one of `replicas`.
@@ -57,7 +57,7 @@ pub struct Seats {
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Placement {
     /// One entry per partition, indexed by partition id.
-    pub partitions: Vec<Seats>,
+    pub partitions: Vec<ReplicaSet>,
 }
 
 /// Why the input of a placement is invalid.
@@ -119,7 +119,7 @@ pub fn place_by_shares(
     replicas: u16,
 ) -> Result<Placement, PlaceError> {
     let input = Input::check(Some(previous), nodes, partitions, replicas)?;
-    Ok(Input { zone_seats_max: input.replicas, ..input }.place())
+    Ok(Input { zone_replicas_max: input.replicas, ..input }.place())
 }
 
 /// Returns a lower bound on the replicas that any balanced placement must move: the number that nodes must receive to
@@ -145,7 +145,7 @@ struct Input<'a> {
     nodes: Vec<&'a NodeSpec>,
     partitions: PartitionCount,
     replicas: usize,
-    zone_seats_max: usize,
+    zone_replicas_max: usize,
     /// The previous placement of each partition, reduced to the nodes in `nodes`.
     previous: Vec<Surviving>,
 }
@@ -183,20 +183,20 @@ impl<'a> Input<'a> {
             }
         };
         let replicas = usize::from(replicas).clamp(1, sorted.len());
-        let zone_seats_max = zone_seats_max(nodes, replicas).unwrap_or(replicas);
-        Ok(Self { nodes: sorted, partitions, replicas, zone_seats_max, previous })
+        let zone_replicas_max = zone_replicas_max(nodes, replicas).unwrap_or(replicas);
+        Ok(Self { nodes: sorted, partitions, replicas, zone_replicas_max, previous })
     }
 
     fn place(&self) -> Placement {
         let ranks = self.ranks();
-        let seats = self.replicas(&ranks).solve();
-        let leaders = self.leaders(&ranks, &seats).solve();
+        let assigned = self.replicas(&ranks).solve();
+        let leaders = self.leaders(&ranks, &assigned).solve();
         let id = |node: &usize| self.nodes[*node].id.clone();
-        let partition = |(seats, leader): (&Vec<usize>, &Vec<usize>)| Seats {
-            replicas: seats.iter().map(id).collect(),
+        let partition = |(assigned, leader): (&Vec<usize>, &Vec<usize>)| ReplicaSet {
+            replicas: assigned.iter().map(id).collect(),
             leader: id(&leader[0]),
         };
-        Placement { partitions: seats.iter().zip(&leaders).map(partition).collect() }
+        Placement { partitions: assigned.iter().zip(&leaders).map(partition).collect() }
     }
 
     /// Returns each node's rank in each partition's order of preference, indexed by `[partition][node]`.
@@ -217,24 +217,24 @@ impl<'a> Input<'a> {
         let all: Vec<usize> = (0..self.nodes.len()).collect();
         let rows = ranks.iter().zip(&self.previous);
         Problem {
-            seats_each: self.replicas,
+            roles_each: self.replicas,
             zones: self.zones(),
-            zone_seats_max: self.zone_seats_max,
+            zone_replicas_max: self.zone_replicas_max,
             shares: self.replica_shares(),
             candidates: rows.map(|(ranks, now)| candidates(ranks, &all, &now.replicas)).collect(),
         }
     }
 
-    fn leaders(&self, ranks: &[Vec<usize>], seats: &[Vec<usize>]) -> Problem {
+    fn leaders(&self, ranks: &[Vec<usize>], replicas: &[Vec<usize>]) -> Problem {
         let count = usize::from(self.partitions.get());
-        let rows = ranks.iter().zip(seats).zip(&self.previous);
+        let rows = ranks.iter().zip(replicas).zip(&self.previous);
         Problem {
-            seats_each: 1,
+            roles_each: 1,
             zones: vec![0; self.nodes.len()],
-            zone_seats_max: 1,
+            zone_replicas_max: 1,
             shares: rounded(&split(count, &self.weights(), count)),
             candidates: rows
-                .map(|((ranks, seats), now)| candidates(ranks, seats, now.leader.as_slice()))
+                .map(|((ranks, replicas), now)| candidates(ranks, replicas, now.leader.as_slice()))
                 .collect(),
         }
     }
@@ -253,7 +253,7 @@ impl<'a> Input<'a> {
 
     /// The most replicas that the nodes of one zone may hold together.
     fn zone_share_max(&self) -> usize {
-        usize::from(self.partitions.get()) * self.zone_seats_max
+        usize::from(self.partitions.get()) * self.zone_replicas_max
     }
 
     fn replica_shares(&self) -> Vec<Share> {
@@ -328,16 +328,16 @@ struct Surviving {
 
 fn surviving(previous: &Placement, nodes: &[&NodeSpec]) -> Vec<Surviving> {
     let index = |id: &NodeId| nodes.binary_search_by_key(&id, |node| &node.id).ok();
-    let surviving = |seats: &Seats| {
-        let mut replicas: Vec<usize> = seats.replicas.iter().filter_map(index).collect();
+    let surviving = |replica_set: &ReplicaSet| {
+        let mut replicas: Vec<usize> = replica_set.replicas.iter().filter_map(index).collect();
         replicas.sort_unstable();
         replicas.dedup();
-        Surviving { replicas, leader: index(&seats.leader) }
+        Surviving { replicas, leader: index(&replica_set.leader) }
     };
     previous.partitions.iter().map(surviving).collect()
 }
 
-/// Builds one row of a [`Problem`]. The nodes in `allowed` may have a seat in the partition, and those in `held` have
+/// Builds one row of a [`Problem`]. The nodes in `allowed` may have a replica in the partition, and those in `held` have
 /// one now.
 fn candidates(ranks: &[usize], allowed: &[usize], held: &[usize]) -> Vec<Option<Candidate>> {
     let mut row = vec![None; ranks.len()];
@@ -354,26 +354,28 @@ struct Fraction {
     denominator: usize,
 }
 
-/// Splits `total` seats by weight, into fractions with one denominator. No node gets more than `cap`; the excess is divided among the others by weight.
+/// Splits `total` replicas by weight, into fractions with one denominator. No node gets more than `cap`; the excess is divided among the others by weight.
 ///
 /// Requires `total <= cap x weights.len()` and that no weight is zero.
 fn split(total: usize, weights: &[u32], cap: usize) -> Vec<Fraction> {
     let mut full = vec![false; weights.len()];
     // Capping a node raises the shares of the others, so repeat until no further node reaches the cap.
-    let (seats, sum) = loop {
+    let (replicas, sum) = loop {
         let open = || (0..weights.len()).filter(|node| !full[*node]);
         let sum: usize = open().map(|node| weights[node] as usize).sum();
-        let seats = total - cap * (weights.len() - open().count());
-        let above: Vec<usize> = open().filter(|node| seats * weights[*node] as usize >= cap * sum).collect();
+        let replicas = total - cap * (weights.len() - open().count());
+        let above: Vec<usize> =
+            open().filter(|node| replicas * weights[*node] as usize >= cap * sum).collect();
         if above.is_empty() {
-            break (seats, sum);
+            break (replicas, sum);
         }
         for node in above {
             full[node] = true;
         }
     };
     let denominator = sum.max(1);
-    let numerator = |node: usize| if full[node] { cap * denominator } else { seats * weights[node] as usize };
+    let numerator =
+        |node: usize| if full[node] { cap * denominator } else { replicas * weights[node] as usize };
     (0..weights.len()).map(|node| Fraction { numerator: numerator(node), denominator }).collect()
 }
 

@@ -63,15 +63,15 @@ pub fn plan(old: &Placement, new: &Placement) -> Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Seats;
+    use crate::ReplicaSet;
 
     fn placement(partitions: &[&[&str]]) -> Placement {
         let id = |name: &str| NodeId(name.to_owned());
-        let seats = |names: &&[&str]| Seats {
+        let assigned = |names: &&[&str]| ReplicaSet {
             replicas: names.iter().map(|name| id(name)).collect(),
             leader: id(names[0]),
         };
-        Placement { partitions: partitions.iter().map(seats).collect() }
+        Placement { partitions: partitions.iter().map(assigned).collect() }
     }
 
     fn step(partition: u16, from: Option<&str>, to: Option<&str>) -> Move {

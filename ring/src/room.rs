@@ -3,7 +3,7 @@
 //! Equal counts of replicas stay the rule, because they need the fewest moves. Bytes decide only where a node's memory
 //! would not do, as with a large hash tag or unequal machines.
 
-use crate::zones::zone_seats_max;
+use crate::zones::zone_replicas_max;
 use crate::{Move, NodeId, NodeSpec, PartitionId, Placement};
 use std::collections::BTreeMap;
 
@@ -37,19 +37,19 @@ pub fn capacity(nodes: &[NodeSpec], rooms: &Rooms, replicas: u16) -> Option<Capa
     // Healing ignores the zones if it must, so they do not limit what is left after a loss.
     let left = &holders[..replicas.max(holders.len().checked_sub(1)?)];
     let after_loss = most_bytes(left, replicas, replicas).max(holders.get(holders.len() - replicas)?.0);
-    let seats_max = zone_seats_max(nodes, replicas);
-    let zoned = seats_max.map_or(after_loss, |seats_max| most_bytes(&holders, replicas, seats_max));
+    let replicas_max = zone_replicas_max(nodes, replicas);
+    let zoned = replicas_max.map_or(after_loss, |replicas_max| most_bytes(&holders, replicas, replicas_max));
     let smallest = by_zone(&holders, u64::MAX).into_iter().min_by_key(|(_, bytes)| *bytes);
     let limiting_zone = smallest.filter(|_| zoned < after_loss).map(|(zone, _)| zone.to_owned());
     Some(Capacity { bytes: zoned.min(after_loss), limiting_zone })
 }
 
-/// The most bytes of which `holders` can keep `replicas` copies, with at most one on a node and `seats_max` in a zone.
-fn most_bytes(holders: &[(u64, &str)], replicas: usize, seats_max: usize) -> u64 {
+/// The most bytes of which `holders` can keep `replicas` copies, with at most one on a node and `replicas_max` in a zone.
+fn most_bytes(holders: &[(u64, &str)], replicas: usize, replicas_max: usize) -> u64 {
     let fits = |bytes: u64| {
         let zones = by_zone(holders, bytes).into_values();
         let copy = u128::from(bytes);
-        zones.map(|room| room.min(copy * seats_max as u128)).sum::<u128>() >= copy * replicas as u128
+        zones.map(|room| room.min(copy * replicas_max as u128)).sum::<u128>() >= copy * replicas as u128
     };
     // Less data always fits if more does, so the answer can be found bit by bit. It stays within an `i64`, as settings do.
     (0..63).rev().fold(0, |bytes, bit| if fits(bytes | 1 << bit) { bytes | 1 << bit } else { bytes })
@@ -79,8 +79,8 @@ impl Sizes<'_> {
     /// The bytes that each node holds under `placement`.
     pub fn held<'p>(&self, placement: &'p Placement) -> BTreeMap<&'p NodeId, u128> {
         let mut held = BTreeMap::new();
-        for (seats, bytes) in placement.partitions.iter().zip(self.partitions) {
-            seats.replicas.iter().for_each(|node| *held.entry(node).or_default() += u128::from(*bytes));
+        for (replica_set, bytes) in placement.partitions.iter().zip(self.partitions) {
+            replica_set.replicas.iter().for_each(|node| *held.entry(node).or_default() += u128::from(*bytes));
         }
         held
     }
@@ -132,12 +132,12 @@ impl Sizes<'_> {
             Some((bytes * 16 / room, (bytes << 20) / room))
         };
         let zones: BTreeMap<&NodeId, &str> = self.nodes.iter().map(|node| (&node.id, &*node.zone)).collect();
-        let seats_max = zone_seats_max(self.nodes, placement.partitions.first()?.replicas.len());
+        let replicas_max = zone_replicas_max(self.nodes, placement.partitions.first()?.replicas.len());
         let taker = |partition: usize, from: &NodeId| {
             let (replicas, bytes) = (&placement.partitions[partition].replicas, self.partitions[partition]);
             let keeps_zones = |node: &&NodeSpec| {
                 let beside = replicas.iter().filter(|id| zones.get(id) == Some(&&*node.zone));
-                zones.get(from) == Some(&&*node.zone) || seats_max.is_none_or(|max| beside.count() < max)
+                zones.get(from) == Some(&&*node.zone) || replicas_max.is_none_or(|max| beside.count() < max)
             };
             let free = self.nodes.iter().filter(|node| node.weight > 0 && !replicas.contains(&node.id));
             let able = free.filter(keeps_zones).filter_map(|node| {
@@ -151,7 +151,8 @@ impl Sizes<'_> {
         full.sort_unstable();
         let (partition, from, to) = full.into_iter().rev().find_map(|(_, from)| {
             let own = self.partitions.iter().copied().zip(&placement.partitions).enumerate();
-            let own = own.filter(|(_, (bytes, seats))| *bytes != 0 && seats.replicas.contains(from));
+            let own =
+                own.filter(|(_, (bytes, replica_set))| *bytes != 0 && replica_set.replicas.contains(from));
             let mut own: Vec<(usize, i128)> = own.map(|(at, (bytes, _))| (at, bytes.into())).collect();
             own.sort_by_key(|(_, bytes)| match fullness(from, -bytes) {
                 Some((GIVES_FROM.., _)) => (1, -bytes),
@@ -159,12 +160,12 @@ impl Sizes<'_> {
             });
             own.into_iter().find_map(|(at, _)| Some((at, from.clone(), taker(at, from)?)))
         })?;
-        let seats = &mut placement.partitions[partition];
-        seats.replicas.retain(|node| *node != from);
-        seats.replicas.push(to.clone());
-        seats.replicas.sort_unstable();
-        if seats.leader == from {
-            seats.leader = to.clone();
+        let replica_set = &mut placement.partitions[partition];
+        replica_set.replicas.retain(|node| *node != from);
+        replica_set.replicas.push(to.clone());
+        replica_set.replicas.sort_unstable();
+        if replica_set.leader == from {
+            replica_set.leader = to.clone();
         }
         Some(Move { partition: PartitionId(partition as u16), from: Some(from), to: Some(to) })
     }

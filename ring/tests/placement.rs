@@ -35,13 +35,13 @@ fn exact_shares(nodes: &[NodeSpec], total: usize, cap: usize) -> BTreeMap<NodeId
     shares
 }
 
-fn check_seats(placement: &Placement, nodes: &[NodeSpec], partitions: PartitionCount, replicas: usize) {
+fn check_replicas(placement: &Placement, nodes: &[NodeSpec], partitions: PartitionCount, replicas: usize) {
     assert_eq!(placement.partitions.len(), usize::from(partitions.get()));
-    for seats in &placement.partitions {
-        assert_eq!(seats.replicas.len(), replicas);
-        assert!(seats.replicas.is_sorted_by(|a, b| a < b), "distinct and ordered: {seats:?}");
-        assert!(seats.replicas.contains(&seats.leader));
-        for id in &seats.replicas {
+    for replica_set in &placement.partitions {
+        assert_eq!(replica_set.replicas.len(), replicas);
+        assert!(replica_set.replicas.is_sorted_by(|a, b| a < b), "distinct and ordered: {replica_set:?}");
+        assert!(replica_set.replicas.contains(&replica_set.leader));
+        for id in &replica_set.replicas {
             assert!(nodes.iter().any(|node| node.id == *id && node.weight > 0), "{id} may hold nothing");
         }
     }
@@ -61,12 +61,12 @@ fn live(nodes: &[NodeSpec]) -> usize {
 
 /// Counts the replicas on each node. Nodes without any are omitted.
 fn replicas_per_node(placement: &Placement) -> BTreeMap<&NodeId, usize> {
-    count(placement.partitions.iter().flat_map(|seats| &seats.replicas))
+    count(placement.partitions.iter().flat_map(|replica_set| &replica_set.replicas))
 }
 
 /// Counts the partitions whose preferred leader each node is. Nodes without any are omitted.
 fn leaders_per_node(placement: &Placement) -> BTreeMap<&NodeId, usize> {
-    count(placement.partitions.iter().map(|seats| &seats.leader))
+    count(placement.partitions.iter().map(|replica_set| &replica_set.leader))
 }
 
 fn count<'a>(ids: impl Iterator<Item = &'a NodeId>) -> BTreeMap<&'a NodeId, usize> {
@@ -81,7 +81,7 @@ fn count<'a>(ids: impl Iterator<Item = &'a NodeId>) -> BTreeMap<&'a NodeId, usiz
 fn check(placement: &Placement, nodes: &[NodeSpec], partitions: PartitionCount, replicas: u16) {
     let count = usize::from(partitions.get());
     let replicas = usize::from(replicas).min(live(nodes));
-    check_seats(placement, nodes, partitions, replicas);
+    check_replicas(placement, nodes, partitions, replicas);
     let exact = exact_shares(nodes, count * replicas, count);
     check_shares(&replicas_per_node(placement), &exact);
     let is_capped = exact.values().any(|share| *share == (count, 1));
@@ -96,7 +96,7 @@ fn pairs_in_one_zone(placement: &Placement, nodes: &[NodeSpec]) -> usize {
         let pair = |(i, a): (usize, &NodeId)| ids[i + 1..].iter().filter(|b| zones[a] == zones[b]).count();
         ids.iter().enumerate().map(pair).sum()
     };
-    placement.partitions.iter().map(|seats| of(&seats.replicas)).sum()
+    placement.partitions.iter().map(|replica_set| of(&replica_set.replicas)).sum()
 }
 
 fn moved(old: &Placement, new: &Placement) -> usize {
@@ -164,7 +164,7 @@ fn every_change_moves_exactly_the_minimum() {
 }
 
 #[test]
-fn removing_a_node_moves_only_its_seats() {
+fn removing_a_node_moves_only_its_replicas() {
     let partitions = partitions(64);
     let nodes: Vec<NodeSpec> = (0..8).map(|number| node(number, 1, "a")).collect();
     let old = place(None, &nodes, partitions, 3).expect("valid input");
@@ -325,10 +325,10 @@ fn a_previous_placement_with_unknown_or_repeated_nodes_is_no_harm() {
     let partitions = partitions(16);
     let nodes: Vec<NodeSpec> = (0..4).map(|number| node(number, 1, "a")).collect();
     let mut odd = place(None, &nodes, partitions, 3).expect("valid input");
-    for (index, seats) in odd.partitions.iter_mut().enumerate() {
-        seats.replicas =
+    for (index, replica_set) in odd.partitions.iter_mut().enumerate() {
+        replica_set.replicas =
             vec![NodeId("n0".to_owned()), NodeId("n0".to_owned()), NodeId(format!("gone{index}"))];
-        seats.leader = NodeId("nowhere".to_owned());
+        replica_set.leader = NodeId("nowhere".to_owned());
     }
     let placement = place(Some(&odd), &nodes, partitions, 3).expect("valid input");
     check(&placement, &nodes, partitions, 3);

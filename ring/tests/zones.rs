@@ -34,11 +34,11 @@ fn can_survive(nodes: &[NodeSpec], replicas: usize) -> bool {
 
 fn is_safe(placement: &Placement, nodes: &[NodeSpec]) -> bool {
     let specs = |ids: &[NodeId]| Vec::from_iter(nodes.iter().filter(|node| ids.contains(&node.id)));
-    placement.partitions.iter().all(|seats| survives_each_zone(&specs(&seats.replicas)))
+    placement.partitions.iter().all(|replica_set| survives_each_zone(&specs(&replica_set.replicas)))
 }
 
 fn held(placement: &Placement, node: &NodeSpec) -> usize {
-    placement.partitions.iter().filter(|seats| seats.replicas.contains(&node.id)).count()
+    placement.partitions.iter().filter(|replica_set| replica_set.replicas.contains(&node.id)).count()
 }
 
 #[test]

@@ -404,8 +404,8 @@ fn waits(map: &ClusterMap, status: &Status, is_stalled: bool) -> String {
     let joining = map
         .groups
         .iter()
-        .flat_map(|group| group.seats.iter().filter(|seat| group.joining.contains(&seat.replica)));
-    let receivers: Vec<_> = joining.map(|seat| &seat.node).collect();
+        .flat_map(|group| group.replicas.iter().filter(|replica| group.joining.contains(&replica.id)));
+    let receivers: Vec<_> = joining.map(|replica| &replica.node).collect();
     let silent =
         status.nodes.iter().filter(|node| node.state == NodeState::Down && receivers.contains(&&node.id));
     let silent = listed(silent.map(|node| &node.id)).map(|nodes| format!("; no answer from {nodes}"));

@@ -128,7 +128,7 @@ impl Control {
             );
             return self.stored_or_successor(map).await;
         }
-        // A new cluster, or a new folder's seats, would take the place of the replicas in the logs.
+        // A new cluster, or a new folder's places, would take the place of the replicas in the logs.
         anyhow::ensure!(
             !self.folder.has_run(),
             "the data folder holds logs, but cluster.json is missing: restore that file, or copy it from another node's folder"

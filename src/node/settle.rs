@@ -36,9 +36,11 @@ impl Control {
             settled.extend(
                 statuses.iter().filter(|status| is_in_sync(status, &ends)).map(|status| status.replica),
             );
-            let seats =
-                map.all_groups().flat_map(|(_, group)| &group.seats).filter(|seat| seat.node == self.node);
-            let behind = seats.filter(|seat| !settled.contains(&seat.replica)).count();
+            let replicas = map
+                .all_groups()
+                .flat_map(|(_, group)| &group.replicas)
+                .filter(|replica| replica.node == self.node);
+            let behind = replicas.filter(|replica| !settled.contains(&replica.id)).count();
             *self.unsettled.lock() =
                 (behind != 0).then(|| format!("{behind} of its replicas have not caught up yet"));
             if behind == 0 {

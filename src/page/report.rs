@@ -72,7 +72,7 @@ impl Answer {
 
 /// Time between two reports. A report's cost grows with the replicas and the nodes, and so does this.
 pub(super) fn interval(map: &ClusterMap) -> Duration {
-    let replicas: usize = map.groups.iter().map(|group| group.seats.len()).sum();
+    let replicas: usize = map.groups.iter().map(|group| group.replicas.len()).sum();
     Duration::from_millis((4 * replicas + 250 * map.nodes.len()).max(2000) as u64)
 }
 
@@ -166,13 +166,13 @@ fn tokens(map: &ClusterMap) -> Vec<(u64, usize)> {
 }
 
 fn move_of((partition, group): (usize, &MapGroup)) -> Option<Move<'_>> {
-    let seated = || group.seats.iter().map(|seat| &seat.node);
+    let placed = || group.replicas.iter().map(|mapped| &mapped.node);
     let wanted = group.target.as_ref().map(|target| &target.replicas);
     let joining: Vec<_> = group.joining.iter().filter_map(|replica| group.node_of(*replica)).collect();
     let planned: Vec<_> =
-        wanted.into_iter().flatten().filter(|node| seated().all(|seated| seated != *node)).collect();
-    let unwanted = seated().filter(|node| wanted.is_some_and(|wanted| !wanted.contains(node)));
-    let leaving: Vec<_> = group.leaving.iter().map(|seat| &seat.node).chain(unwanted).collect();
+        wanted.into_iter().flatten().filter(|node| placed().all(|placed| placed != *node)).collect();
+    let unwanted = placed().filter(|node| wanted.is_some_and(|wanted| !wanted.contains(node)));
+    let leaving: Vec<_> = group.leaving.iter().map(|mapped| &mapped.node).chain(unwanted).collect();
     (joining.len() + planned.len() + leaving.len() != 0).then_some(Move {
         partition,
         joining,

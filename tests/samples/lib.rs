@@ -25,7 +25,7 @@ pub fn five_nodes() -> ClusterMap {
         Config::parse(&format!("[cluster]\nname = 'c'\npartitions = 16\nleaders = ''\nimplied_tags = []\nmaxmemory = '1gb'\n{nodes}"), "c.toml").unwrap();
     let stores: Vec<_> = (1..=5).map(|n| (node(n), n as u128)).collect();
     let mut map = first_map(&config, 1, &stores).unwrap();
-    (1..).zip(&mut map.groups[0].seats).for_each(|(n, seat)| seat.node = node(n));
+    (1..).zip(&mut map.groups[0].replicas).for_each(|(n, replica)| replica.node = node(n));
     map.groups[0].leader = node(3);
     map
 }
@@ -68,7 +68,7 @@ pub fn add(wanted: &mut Wanted, n: usize, zone: &str) {
 pub fn observe(map: &ClusterMap, keys: u64, bytes: u64) -> ObservedCluster {
     let group = |group: &MapGroup| ObservedGroup {
         leader: Some(group.leader.clone()),
-        live: group.seats.iter().map(|seat| seat.node.clone()).collect(),
+        live: group.replicas.iter().map(|replica| replica.node.clone()).collect(),
         keys,
         bytes,
     };

@@ -71,7 +71,9 @@ impl World {
         let mut map = if seed.is_multiple_of(2) { sample_map() } else { five_nodes() };
         map.nodes.iter_mut().for_each(|node| node.store_id = 1);
         if seed.is_multiple_of(3) {
-            map.groups.iter_mut().for_each(|group| group.seats.retain(|seat| seat.node == group.leader));
+            map.groups
+                .iter_mut()
+                .for_each(|group| group.replicas.retain(|replica| replica.node == group.leader));
         }
         let mut random = Random::new(seed);
         let nodes = map.nodes.iter().map(|node| Some(node.id.clone()));

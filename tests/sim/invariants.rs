@@ -88,7 +88,7 @@ pub(crate) struct Invariants {
     pub(crate) turned: u64,
     /// Number of times that a node was declared down.
     pub(crate) downs: u64,
-    /// Changes of a partition's number of seats, by the old and the new number.
+    /// Changes of a partition's number of replicas, by the old and the new number.
     pub(crate) resizes: BTreeMap<(usize, usize), u64>,
 }
 
@@ -343,7 +343,8 @@ impl Invariants {
             news.extend(pairs().filter(|(before, now)| before != now).map(|(_, (id, _))| id));
             let turned = pairs().filter(|((_, before), (_, now))| before.turned_epoch < now.turned_epoch);
             self.turned += turned.count() as u64;
-            let sizes = pairs().skip(1).map(|((_, before), (_, now))| (before.seats.len(), now.seats.len()));
+            let sizes =
+                pairs().skip(1).map(|((_, before), (_, now))| (before.replicas.len(), now.replicas.len()));
             sizes
                 .filter(|(old, new)| old != new)
                 .for_each(|sizes| *self.resizes.entry(sizes).or_default() += 1);

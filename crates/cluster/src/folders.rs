@@ -137,8 +137,8 @@ impl<'a> Survey<'a> {
 
 /// The nodes whose replicas vote, as far as the map knows.
 fn voters(group: &MapGroup) -> BTreeSet<&NodeId> {
-    let voters = group.peers().filter(|seat| !group.joining.contains(&seat.replica));
-    let voters: BTreeSet<_> = voters.map(|seat| &seat.node).collect();
+    let voters = group.peers().filter(|replica| !group.joining.contains(&replica.id));
+    let voters: BTreeSet<_> = voters.map(|replica| &replica.node).collect();
     if voters.is_empty() { group.nodes() } else { voters }
 }
 

@@ -98,7 +98,7 @@ impl AccessLease {
 
     /// Whether `node` must be asked. The meta group is enough while it answers, so a large cluster needs few links.
     pub fn needs(&self, node: &NodeId, map: &ClusterMap, now_us: u64) -> bool {
-        map.meta.peers().any(|seat| seat.node == *node)
+        map.meta.peers().any(|replica| replica.node == *node)
             || self.is_meta_late(now_us) && self.falls_back_on(node, map)
     }
 
@@ -160,7 +160,7 @@ impl AccessLease {
         self.meta_until_us = self.meta_quorums.1.latest(vouched_us);
         self.until_us = self.until_us.max(self.meta_until_us);
         // A thousand partitions take time, and each step of a move makes a map.
-        if self.is_meta_late(now_us) || map.groups.iter().any(|group| group.seats.len() == 1) {
+        if self.is_meta_late(now_us) || map.groups.iter().any(|group| group.replicas.len() == 1) {
             let quorums = self.quorums.get_or_insert_with(|| Quorums::of(map));
             self.until_us = self.until_us.max(quorums.latest(vouched_us));
         }

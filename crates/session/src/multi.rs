@@ -14,7 +14,7 @@ pub use queued::{OwnedCommand, QueuedCommands};
 
 use crate::clients::hot_keys::Sample;
 use crate::commands::pubsub;
-use crate::commands::script::{Request, cross_slot};
+use crate::commands::script::{Request, crossing};
 use crate::dispatch::{Dispatch, cross_slot, slots_of};
 use crate::replies::recent_args;
 use crate::session::{Due, Pending};
@@ -127,7 +127,7 @@ impl Session {
         let is_monitored = line.is_some() && spec.command.is_script();
         let wants_report = spec.command.is_script()
             && self.connection.tracks_script(Ticket(self.replies.last_ticket().0.wrapping_add(1)));
-        let args = Args { is_monitored, wants_report, ..cross_slot::mark(spec, args, host) };
+        let args = Args { is_monitored, wants_report, ..crossing::mark(spec, args, host) };
         let args = self.flush.attach(spec, args);
         multi.calls_functions |= spec.command.is_function_call();
         let is_about_replies =

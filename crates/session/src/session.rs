@@ -127,7 +127,7 @@ pub(crate) enum Due {
 pub(crate) enum Next {
     /// A command just decoded, which starts at `Session::last_start` in the input.
     Decoded(&'static CommandSpec, Slots),
-    /// Like `Decoded`, for a script that [may cross slots](script::cross_slot) but is not awaited.
+    /// Like `Decoded`, for a script that [may cross slots](script::crossing) but is not awaited.
     Script(&'static CommandSpec, Slots),
     /// An EXEC or a script job, stored in `Session::pending` under this ticket.
     Exec(Ticket),
@@ -232,7 +232,7 @@ pub struct Session {
     pub(crate) pending: BTreeMap<Ticket, Pending>,
     pub(crate) due: Option<Due>,
     /// Nothing is decoded while this has a command.
-    pub(crate) cross_slot: script::cross_slot::CrossSlotScripts,
+    pub(crate) cross_slot: script::crossing::CrossSlotScripts,
     pub(crate) publishers: Publishers,
     pub(crate) batch: Batch,
     pipeline: resends::Pipeline,

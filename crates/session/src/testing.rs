@@ -2,17 +2,16 @@
 
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
+use ringfort_wire::map::{MapGroup, MapNode, MapReplica};
 
 /// Nodes n1 to n`nodes`, each partition on three of them (or all), the preferred leaders taking turns.
 pub(crate) fn map(nodes: u16, partitions: u16) -> ClusterMap {
     let id = |i: u16| NodeId(format!("n{}", i % nodes + 1));
     let group = |p: u16| {
-        let mut seats: Vec<_> = (0..nodes.min(3))
-            .map(|i| MapSeat { node: id(p + i), replica: u64::from(p * 8 + i + 1) })
-            .collect();
-        seats.sort_by(|a, b| a.node.cmp(&b.node));
-        MapGroup::new(seats, id(p))
+        let mut assigned: Vec<_> =
+            (0..nodes.min(3)).map(|i| MapReplica { node: id(p + i), id: u64::from(p * 8 + i + 1) }).collect();
+        assigned.sort_by(|a, b| a.node.cmp(&b.node));
+        MapGroup::new(assigned, id(p))
     };
     ClusterMap {
         cluster_id: 7,

@@ -123,8 +123,8 @@ fn partitions_by_node(map: &ClusterMap) -> BTreeMap<&NodeId, Vec<usize>> {
 
 /// The nodes whose budgets include `group`, some of them more than once.
 fn holders(group: &MapGroup) -> impl Iterator<Item = &NodeId> {
-    let current = group.seats.iter().chain(&group.leaving).map(|seat| &seat.node);
-    current.chain(group.before.iter().chain(&group.target).flat_map(|seats| &seats.replicas))
+    let current = group.replicas.iter().chain(&group.leaving).map(|replica| &replica.node);
+    current.chain(group.before.iter().chain(&group.target).flat_map(|replica_set| &replica_set.replicas))
 }
 
 /// Whether a node whose replicas hold `used_bytes` is reported as full.

@@ -1,6 +1,6 @@
 //! The cluster map: the members, the placement of each partition's replicas, and the settings, versioned by an epoch.
 //!
-//! The map says which replicas a group *should* have, its *seats*. The group's own Raft log decides which replicas
+//! The map says which replicas a group *should* have. The group's own Raft log decides which replicas
 //! actually vote, and the group reports its progress to the meta group.
 
 mod access;
@@ -28,7 +28,7 @@ use crate::GroupId;
 use crate::following::{self, Following};
 use cluster_state::ClusterState;
 use ringfort_resp::{Rules, level};
-use ringfort_ring::{NodeId, NodeSpec, PartitionCount, PartitionId, Placement, Seats};
+use ringfort_ring::{NodeId, NodeSpec, PartitionCount, PartitionId, Placement, ReplicaSet};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -163,15 +163,16 @@ pub struct MapGroup {
     /// Incremented when the group restarts after losing its majority. Frames of another incarnation are dropped.
     pub incarnation: u32,
     /// The replicas that the group should have, ordered by node. Its own log decides which ones actually take part.
-    pub seats: Vec<MapSeat>,
-    /// Replicas that have lost their seat but may still take part. They are removed once the group reports that they
+    #[serde(rename = "seats")]
+    pub replicas: Vec<MapReplica>,
+    /// Replicas that have lost their place but may still take part. They are removed once the group reports that they
     /// have left.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub leaving: Vec<MapSeat>,
-    /// Replicas that were given a seat and are not known to vote yet.
+    pub leaving: Vec<MapReplica>,
+    /// Replicas that were given a place and are not known to vote yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub joining: Vec<u64>,
-    /// Replicas that were leaving and got their seat back, but may have lost their vote meanwhile. One that has lost it
+    /// Replicas that were leaving and got their place back, but may have lost their vote meanwhile. One that has lost it
     /// never votes again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub returned: Vec<u64>,
@@ -184,11 +185,11 @@ pub struct MapGroup {
     pub turned_epoch: u64,
     /// The placement and leader that the group is moving towards; `None` once it has them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub target: Option<Seats>,
+    pub target: Option<ReplicaSet>,
     /// The placement before the membership change in progress, if that change affects this group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub before: Option<Seats>,
-    /// The voters with which the group started. Empty until they differ from `seats`.
+    pub before: Option<ReplicaSet>,
+    /// The voters with which the group started. Empty until they differ from `replicas`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     founders: Vec<u64>,
     /// The preferred leader, which leads whenever it can and has no deputy.
@@ -197,7 +198,7 @@ pub struct MapGroup {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deputy: Option<NodeId>,
     /// Quarantined replicas, which will never take part again under their ids. Each waits until a leader lets a new
-    /// replica take its seat, or until the group restarts in a new incarnation.
+    /// replica take its place, or until the group restarts in a new incarnation.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub asides: Vec<MapQuarantine>,
     /// How the current incarnation started; `None` for the first.
@@ -233,7 +234,7 @@ pub struct MapRecovery {
     /// The time of the restart, in ms since 1970.
     pub at_ms: u64,
     /// The recovery source: the old replica whose state was kept, and its node. `None` if the group restarted empty.
-    pub from: Option<MapSeat>,
+    pub from: Option<MapReplica>,
     /// Number of replicas that had reported the end of their log.
     pub heard: u16,
     /// Number of reporting replicas that were suspect.
@@ -250,11 +251,12 @@ pub struct MapRecovery {
 
 /// One replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MapSeat {
+pub struct MapReplica {
     /// The node that holds the replica.
     pub node: NodeId,
     /// The replica's Raft id, which is never reused.
-    pub replica: u64,
+    #[serde(rename = "replica")]
+    pub id: u64,
 }
 
 impl ClusterMap {
@@ -284,7 +286,7 @@ impl ClusterMap {
         self.nodes.iter().filter(|node| !node.is_leaving).map(spec).collect()
     }
 
-    /// The present seats of all partitions.
+    /// The present replicas of all partitions.
     pub fn placed(&self) -> Placement {
         Placement { partitions: self.groups.iter().map(MapGroup::placed).collect() }
     }
@@ -293,8 +295,8 @@ impl ClusterMap {
     /// `replicas` grows, the partition with the fewest voters decides.
     pub fn sure_followers(&self) -> u16 {
         let growing = self.change.iter().flat_map(|_| &self.groups);
-        let voters =
-            growing.map(|group| group.seats.iter().filter(|seat| !group.is_unproven(seat.replica)).count());
+        let voters = growing
+            .map(|group| group.replicas.iter().filter(|replica| !group.is_unproven(replica.id)).count());
         voters.fold(usize::from(self.replicas), usize::min) as u16 / 2
     }
 
@@ -391,8 +393,9 @@ impl ClusterMap {
         }
         let members: BTreeSet<&NodeId> = self.nodes.iter().map(|node| &node.id).collect();
         for (id, group) in self.all_groups() {
-            let placed = group.target.iter().chain(&group.before).flat_map(|seats| &seats.replicas);
-            let mut named = group.peers().map(|seat| &seat.node).chain(placed);
+            let placed =
+                group.target.iter().chain(&group.before).flat_map(|replica_set| &replica_set.replicas);
+            let mut named = group.peers().map(|replica| &replica.node).chain(placed);
             if let Some(node) = named.find(|node| !members.contains(node)) {
                 return Err(format!("cluster map: group {id} has a replica on the unknown node {node}"));
             }
@@ -412,11 +415,11 @@ impl MapNode {
 }
 
 impl MapGroup {
-    /// Creates the first incarnation of a group with these seats.
-    pub fn new(seats: Vec<MapSeat>, leader: NodeId) -> Self {
+    /// Creates the first incarnation of a group with these replicas.
+    pub fn new(replicas: Vec<MapReplica>, leader: NodeId) -> Self {
         Self {
             incarnation: 1,
-            seats,
+            replicas,
             leaving: Vec::new(),
             joining: Vec::new(),
             returned: Vec::new(),
@@ -435,16 +438,17 @@ impl MapGroup {
         }
     }
 
-    /// Restarts the group in a new incarnation with `seats`, all of which are new replicas.
+    /// Restarts the group in a new incarnation with `replicas`, all of which are new replicas.
     ///
     /// The only founding voter is the new replica on the node of `recovery.from`, whose state it takes over. Without a
-    /// recovery source it is the first seat, which starts empty.
-    pub fn refound(&mut self, seats: Vec<MapSeat>, recovery: MapRecovery) {
-        let heir = recovery.from.as_ref().and_then(|from| seats.iter().find(|seat| seat.node == from.node));
-        self.founders = heir.or_else(|| seats.first()).map(|seat| seat.replica).into_iter().collect();
-        self.joining = seats.iter().map(|seat| seat.replica).collect();
+    /// recovery source it is the first place, which starts empty.
+    pub fn refound(&mut self, replicas: Vec<MapReplica>, recovery: MapRecovery) {
+        let heir =
+            recovery.from.as_ref().and_then(|from| replicas.iter().find(|mapped| mapped.node == from.node));
+        self.founders = heir.or_else(|| replicas.first()).map(|mapped| mapped.id).into_iter().collect();
+        self.joining = replicas.iter().map(|mapped| mapped.id).collect();
         self.joining.retain(|replica| !self.founders.contains(replica));
-        self.seats = seats;
+        self.replicas = replicas;
         self.leaving.clear();
         self.lost.clear();
         self.returned.clear();
@@ -460,36 +464,37 @@ impl MapGroup {
     pub fn found_by(&mut self, replica: u64) {
         self.founders = vec![replica];
         self.joining.retain(|&joining| joining != replica);
-        self.leaving.retain(|seat| self.seats.iter().all(|other| other.node != seat.node));
+        self.leaving.retain(|mapped| self.replicas.iter().all(|other| other.node != mapped.node));
     }
 
     /// Whether this incarnation takes over the state that `replica` held in the earlier incarnation `of`.
     pub fn is_recovered_from(&self, replica: u64, of: u32) -> bool {
         let from = self.recovery.as_ref().and_then(|r| r.from.as_ref());
-        of < self.incarnation && from.is_some_and(|from| from.replica == replica)
+        of < self.incarnation && from.is_some_and(|from| from.id == replica)
     }
 
-    /// The replicas whose logs are considered in a recovery: all seated ones, and the leaving ones that are neither
+    /// The replicas whose logs are considered in a recovery: all placed ones, and the leaving ones that are neither
     /// lost nor replaced by another replica on the same node.
-    pub fn counted(&self) -> impl Iterator<Item = &MapSeat> {
-        let is_left =
-            |seat: &&MapSeat| self.replica_on(&seat.node).is_none() && !self.lost.contains(&seat.replica);
-        self.seats.iter().chain(self.leaving.iter().filter(is_left))
+    pub fn counted(&self) -> impl Iterator<Item = &MapReplica> {
+        let is_left = |replica: &&MapReplica| {
+            self.replica_on(&replica.node).is_none() && !self.lost.contains(&replica.id)
+        };
+        self.replicas.iter().chain(self.leaving.iter().filter(is_left))
     }
 
     /// Whether a replica's log is considered in a recovery; see [`Self::counted`].
     pub fn counts(&self, replica: u64) -> bool {
-        self.counted().any(|seat| seat.replica == replica)
+        self.counted().any(|mapped| mapped.id == replica)
     }
 
     /// Whether so many replicas are suspect or lost that the rest may not be a majority.
     pub fn lacks_majority(&self) -> bool {
         let is_suspect =
-            |seat: &MapSeat| self.quarantined(seat.replica).is_some_and(|report| report.is_suspect);
+            |replica: &MapReplica| self.quarantined(replica.id).is_some_and(|report| report.is_suspect);
         // A replica that replaces a lost one may not be a voter yet, so it does not count as healthy.
-        let is_new = |seat: &MapSeat| self.leaving.iter().any(|old| old.node == seat.node);
-        let healthy = self.seats.iter().filter(|seat| !is_suspect(seat) && !is_new(seat)).count();
-        self.asides.iter().any(|report| report.is_suspect) && healthy * 2 <= self.seats.len()
+        let is_new = |replica: &MapReplica| self.leaving.iter().any(|old| old.node == replica.node);
+        let healthy = self.replicas.iter().filter(|replica| !is_suspect(replica) && !is_new(replica)).count();
+        self.asides.iter().any(|report| report.is_suspect) && healthy * 2 <= self.replicas.len()
     }
 
     /// Whether replicas that have no leader should quarantine themselves, so that the group can be recovered.
@@ -505,38 +510,38 @@ impl MapGroup {
     /// The voters with which the group started, before any membership change in its log.
     pub fn founders(&self) -> Vec<u64> {
         if self.founders.is_empty() {
-            return self.seats.iter().map(|s| s.replica).collect();
+            return self.replicas.iter().map(|s| s.id).collect();
         }
         self.founders.clone()
     }
 
     /// Every replica that may take part.
-    pub fn peers(&self) -> impl Iterator<Item = &MapSeat> {
-        self.seats.iter().chain(&self.leaving)
+    pub fn peers(&self) -> impl Iterator<Item = &MapReplica> {
+        self.replicas.iter().chain(&self.leaving)
     }
 
     /// The nodes of all replicas that may take part. This includes leaving ones, because one of them may still lead.
     pub fn nodes(&self) -> BTreeSet<&NodeId> {
-        self.peers().map(|seat| &seat.node).collect()
+        self.peers().map(|replica| &replica.node).collect()
     }
 
-    /// Replaces the seats. Replicas that lose their seat start leaving, and leaving ones that get a seat return. New
+    /// Replaces the places. Replicas that lose their place start leaving, and leaving ones that get a place return. New
     /// replicas must have ids that were never used.
-    pub fn set_seats(&mut self, seats: Vec<MapSeat>) {
-        // Record the founders before the seats change: until now they may have been implied by the seats.
+    pub fn set_replicas(&mut self, replicas: Vec<MapReplica>) {
+        // Record the founders before the replicas change: until now they may have been implied by the replicas.
         self.founders = self.founders();
-        let before = core::mem::replace(&mut self.seats, seats);
-        for seat in self.seats.iter().filter(|seat| !before.contains(seat)) {
-            let comes_back = self.leaving.contains(seat);
+        let before = core::mem::replace(&mut self.replicas, replicas);
+        for mapped in self.replicas.iter().filter(|mapped| !before.contains(mapped)) {
+            let comes_back = self.leaving.contains(mapped);
             let list = if comes_back { &mut self.returned } else { &mut self.joining };
-            list.push(seat.replica);
+            list.push(mapped.id);
         }
         self.leaving.extend(before);
-        self.leaving.retain(|seat| !self.seats.contains(seat));
-        let is_seated = |replica: &u64| self.seats.iter().any(|seat| seat.replica == *replica);
-        self.joining.retain(is_seated);
-        self.returned.retain(is_seated);
-        self.lost.retain(|replica| self.leaving.iter().any(|seat| seat.replica == *replica));
+        self.leaving.retain(|mapped| !self.replicas.contains(mapped));
+        let is_placed = |replica: &u64| self.replicas.iter().any(|mapped| mapped.id == *replica);
+        self.joining.retain(is_placed);
+        self.returned.retain(is_placed);
+        self.lost.retain(|replica| self.leaving.iter().any(|mapped| mapped.id == *replica));
         self.drop_quarantines();
     }
 
@@ -547,19 +552,19 @@ impl MapGroup {
         self.asides = asides;
     }
 
-    /// Gives the seat on `node` to the new replica `replica`, and marks the old one as leaving and lost. Returns
-    /// `false` if the node has no seat.
-    pub fn reseat(&mut self, node: &NodeId, replica: u64) -> bool {
-        let is_seated = self.replica_on(node).is_some();
-        if is_seated {
-            let mut seats = self.seats.clone();
-            for seat in seats.iter_mut().filter(|seat| seat.node == *node) {
-                seat.replica = replica;
+    /// Gives the place on `node` to the new replica `replica`, and marks the old one as leaving and lost. Returns
+    /// `false` if the node has no place.
+    pub fn replace_replica(&mut self, node: &NodeId, replica: u64) -> bool {
+        let is_placed = self.replica_on(node).is_some();
+        if is_placed {
+            let mut replicas = self.replicas.clone();
+            for mapped in replicas.iter_mut().filter(|mapped| mapped.node == *node) {
+                mapped.id = replica;
             }
-            self.set_seats(seats);
+            self.set_replicas(replicas);
             self.lose(node);
         }
-        is_seated
+        is_placed
     }
 
     /// The node that should lead now.
@@ -569,26 +574,26 @@ impl MapGroup {
 
     /// Marks the leaving replicas on `node` as lost, so that they cannot return.
     pub fn lose(&mut self, node: &NodeId) {
-        let on_node = self.leaving.iter().filter(|seat| seat.node == *node).map(|seat| seat.replica);
+        let on_node = self.leaving.iter().filter(|mapped| mapped.node == *node).map(|mapped| mapped.id);
         let news: Vec<u64> = on_node.filter(|replica| !self.lost.contains(replica)).collect();
         self.lost.extend(news);
         self.drop_quarantines();
     }
 
-    /// Removes replicas that have left the group. If one of them had got its seat back, a new replica takes that seat,
+    /// Removes replicas that have left the group. If one of them had got its place back, a new replica takes that place,
     /// with an id from `next_replica`. Returns whether anything changed.
     pub fn forget(&mut self, replicas: &[u64], next_replica: &mut u64) -> bool {
         let before = self.leaving.len();
-        self.leaving.retain(|seat| !replicas.contains(&seat.replica));
+        self.leaving.retain(|mapped| !replicas.contains(&mapped.id));
         self.lost.retain(|replica| !replicas.contains(replica));
         let mut is_changed = self.leaving.len() < before;
         let founders = self.founders();
-        for seat in &mut self.seats {
-            // The group removed this replica before it saw the seat return, and a replica id is used only once.
-            if replicas.contains(&seat.replica) && self.returned.contains(&seat.replica) {
-                self.returned.retain(|replica| *replica != seat.replica);
-                seat.replica = *next_replica;
-                self.joining.push(seat.replica);
+        for mapped in &mut self.replicas {
+            // The group removed this replica before it saw the place return, and a replica id is used only once.
+            if replicas.contains(&mapped.id) && self.returned.contains(&mapped.id) {
+                self.returned.retain(|replica| *replica != mapped.id);
+                mapped.id = *next_replica;
+                self.joining.push(mapped.id);
                 *next_replica += 1;
                 self.founders.clone_from(&founders);
                 is_changed = true;
@@ -598,19 +603,19 @@ impl MapGroup {
         is_changed
     }
 
-    /// Whether a seated replica is not known to be a voter.
+    /// Whether a placed replica is not known to be a voter.
     pub fn is_unproven(&self, replica: u64) -> bool {
         self.joining.contains(&replica) || self.returned.contains(&replica)
     }
 
-    /// The nodes of the group's seats, and its preferred leader.
-    pub fn placed(&self) -> Seats {
-        let mut replicas: Vec<NodeId> = self.seats.iter().map(|seat| seat.node.clone()).collect();
+    /// The nodes of the group's replicas, and its preferred leader.
+    pub fn placed(&self) -> ReplicaSet {
+        let mut replicas: Vec<NodeId> = self.replicas.iter().map(|replica| replica.node.clone()).collect();
         replicas.sort_unstable();
-        Seats { replicas, leader: self.leader.clone() }
+        ReplicaSet { replicas, leader: self.leader.clone() }
     }
 
-    /// Whether the group's members match its seats, as far as the map knows. Only then may the next seat change.
+    /// Whether the group's members match its replicas, as far as the map knows. Only then may the next replica change.
     pub fn is_settled(&self) -> bool {
         self.leaving.is_empty()
             && self.joining.is_empty()
@@ -628,12 +633,12 @@ impl MapGroup {
 
     /// The replica on `node`, if there is one.
     pub fn replica_on(&self, node: &NodeId) -> Option<u64> {
-        self.seats.iter().find(|s| s.node == *node).map(|s| s.replica)
+        self.replicas.iter().find(|s| s.node == *node).map(|s| s.id)
     }
 
     /// The node of a replica.
     pub fn node_of(&self, replica: u64) -> Option<&NodeId> {
-        self.peers().find(|s| s.replica == replica).map(|s| &s.node)
+        self.peers().find(|s| s.id == replica).map(|s| &s.node)
     }
 }
 

@@ -16,7 +16,7 @@ pub use error::MetaError;
 
 use crate::codec::{framed, variants};
 use crate::map::{MapQuarantine, Moving};
-use ringfort_ring::{NodeId, Seats};
+use ringfort_ring::{NodeId, ReplicaSet};
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of settings in the map.
@@ -52,9 +52,9 @@ pub struct Apply {
     /// How replicas move.
     pub moving: Moving,
     /// The target placement of each partition.
-    pub partitions: Vec<Seats>,
+    pub partitions: Vec<ReplicaSet>,
     /// The target placement of the meta group.
-    pub meta: Seats,
+    pub meta: ReplicaSet,
     /// Whether `partitions` is `"auto"`. Needs level 10.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub are_partitions_auto: bool,
@@ -69,9 +69,9 @@ pub struct Down {
     /// The members that are down; all others are not.
     pub nodes: Vec<NodeId>,
     /// The target placement of each partition.
-    pub partitions: Vec<Seats>,
+    pub partitions: Vec<ReplicaSet>,
     /// The target placement of the meta group.
-    pub meta: Seats,
+    pub meta: ReplicaSet,
 }
 
 /// The desired configuration of a member.

@@ -24,7 +24,7 @@ use ringfort_session::meta_requests::META_REQUESTS_MAX;
 use ringfort_testing::{Rng, slot_of};
 use ringfort_wire::hello::Channel;
 use ringfort_wire::many::{self, Answered, ReadMany};
-use ringfort_wire::map::MapSeat;
+use ringfort_wire::map::MapReplica;
 use ringfort_wire::map::split::{splits_of, without_splits};
 use ringfort_wire::request::{CREDIT_BYTES, CREDIT_REQUESTS, CommandBody, SESSION_WINDOW};
 use ringfort_wire::transaction::Commands;

@@ -172,8 +172,8 @@ impl Upstream {
         let Partition { leader, ref owners, .. } = self.partitions[usize::from(p)];
         // Remove duplicates: a node may have both a replica that is leaving and its successor.
         let mut nodes: Vec<usize> = Vec::new();
-        for seat in self.map.as_ref()?.groups.get(usize::from(owners.start))?.peers() {
-            let node = self.node_index(&seat.node).filter(|node| !nodes.contains(node));
+        for replica in self.map.as_ref()?.groups.get(usize::from(owners.start))?.peers() {
+            let node = self.node_index(&replica.node).filter(|node| !nodes.contains(node));
             nodes.extend(node);
         }
         let first = nodes.iter().position(|n| Some(*n) == leader).map_or(0, |i| i + 1);

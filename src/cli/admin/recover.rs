@@ -119,5 +119,8 @@ fn leaderless(target: &Target, only: Option<u16>) -> anyhow::Result<(Status, Vec
 /// Says what a group has kept in its last restart.
 fn restarted_with(group: &MapGroup) -> String {
     let from = group.recovery.as_ref().and_then(|recovery| recovery.from.as_ref());
-    from.map_or_else(|| "nothing".to_owned(), |seat| format!("what {} held", survey::names([&seat.node])))
+    from.map_or_else(
+        || "nothing".to_owned(),
+        |replica| format!("what {} held", survey::names([&replica.node])),
+    )
 }

@@ -52,7 +52,7 @@ mod tests {
             assert!(check(&map, true).unwrap_err()[0].text.contains("apply replicas = 1 first"));
             assert!(check(&map, false).is_ok());
         }
-        map.groups.iter_mut().for_each(|group| group.seats.truncate(1));
+        map.groups.iter_mut().for_each(|group| group.replicas.truncate(1));
         assert!(check(&map, true).is_ok());
     }
 }

@@ -2,7 +2,7 @@
 
 use ringfort_cluster::meta::plan::{Difference, MemoryPlan, MetaMove, NodeChange, NodePlan, Plan};
 use ringfort_cluster::meta::zones::ZoneLoss;
-use ringfort_ring::{NodeId, Seats};
+use ringfort_ring::{NodeId, ReplicaSet};
 use ringfort_toolkit::settings::shown;
 use ringfort_toolkit::terminal::output::{
     Cell, Column, Paint, Style, bytes, counted, cut, fitted_table, grouped, wrap,
@@ -221,11 +221,11 @@ pub(super) fn losses(plan: &Plan, style: Style, width: usize) -> String {
         },
     ];
     let row = |name: String, is_lost: &dyn Fn(&NodeId) -> bool| {
-        let count = |counts: &dyn Fn(&Seats) -> bool| {
+        let count = |counts: &dyn Fn(&ReplicaSet) -> bool| {
             plan.placement.partitions.iter().filter(|it| counts(it)).count()
         };
-        let touched = count(&|seats| seats.replicas.iter().any(is_lost));
-        Row(name, count(&|seats| !seats.survives(is_lost)), !plan.meta.survives(is_lost), touched)
+        let touched = count(&|replicas| replicas.replicas.iter().any(is_lost));
+        Row(name, count(&|replicas| !replicas.survives(is_lost)), !plan.meta.survives(is_lost), touched)
     };
     let stays = || plan.nodes.iter().filter(|node| node.change != NodeChange::Removed);
     let zones = plan.zones.iter().map(|ZoneLoss { zone, .. }| {

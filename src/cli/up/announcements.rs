@@ -73,13 +73,13 @@ mod tests {
         map.nodes[2].store_id = 99;
         let lines = announcements.sentences(&map, 2_000);
         assert!(lines.len() == 1 && lines[0].starts_with("n3 came with another data folder"), "{lines:?}");
-        let seats = map.groups[0].seats.clone();
+        let replicas = map.groups[0].replicas.clone();
         let incarnation = map.groups[0].incarnation;
-        for (number, seat) in seats.iter().enumerate() {
+        for (number, replica) in replicas.iter().enumerate() {
             let report = QuarantineReport {
                 group: 1,
                 incarnation,
-                aside: quarantine_report(seat.replica, true, (1, 9)),
+                aside: quarantine_report(replica.id, true, (1, 9)),
             };
             record_quarantined(&mut map, &[report], 1_500);
             let lines = announcements.sentences(&map, 2_500);

@@ -556,7 +556,7 @@ impl<'a> Reconciler<'a> {
         }
         // With fewer than three replicas, the meta group has no majority without this node. It must then accept the
         // change before the node stops.
-        let submits_first = map.meta.replica_on(&id).is_some() && map.meta.seats.len() < 3;
+        let submits_first = map.meta.replica_on(&id).is_some() && map.meta.replicas.len() < 3;
         let (config, name) = (self.running.clone(), self.file_name());
         let plan =
             move || Planned::with(config, wanted, Scope::Members, SettingsPlan::default(), &name, view);

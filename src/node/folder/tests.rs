@@ -86,8 +86,8 @@ fn a_folder_is_set_aside_once_and_another_store_id_begins() {
     let folder = open(&path, &n1, 1, 9).unwrap();
     let map = ringfort_samples::sample_map();
     let mut alone = map.clone();
-    alone.groups[3].seats.truncate(1);
-    let node = alone.groups[3].seats[0].node.clone();
+    alone.groups[3].replicas.truncate(1);
+    let node = alone.groups[3].replicas[0].node.clone();
     folder.keep_map(&alone).unwrap();
     drop(folder);
     let error = set_aside(&path, &node).unwrap_err().to_string();

@@ -85,9 +85,9 @@ pub(super) async fn check_folder(
         return set_aside(folder);
     }
     let is_known = member.is_some_and(|it| it.store_id == folder.store_id);
-    let voters = &newest.meta.seats;
+    let voters = &newest.meta.replicas;
     let is_running = |node: &NodeId| answers.get(node).is_some_and(|it| it.is_running);
-    let has_majority = voters.iter().filter(|seat| is_running(&seat.node)).count() * 2 > voters.len();
+    let has_majority = voters.iter().filter(|replica| is_running(&replica.node)).count() * 2 > voters.len();
     if is_known && has_majority && newest.meta.is_settled() && can_lose(newest, &node.id) {
         // Every restart of the machine ends here, so a kept copy would double what the disk must hold.
         folder.empty()?;
@@ -119,9 +119,10 @@ pub(super) async fn wait_for_voters(
     loop {
         let answers = ask_others(&control.prober(), &control.config, &stored).await;
         let newest = newest_map(&stored, &answers);
-        let voters = &newest.meta.seats;
-        let heard =
-            voters.iter().filter(|seat| seat.node == control.node || answers.contains_key(&seat.node));
+        let voters = &newest.meta.replicas;
+        let heard = voters
+            .iter()
+            .filter(|replica| replica.node == control.node || answers.contains_key(&replica.node));
         if heard.count() * 2 > voters.len() {
             *control.shared.join_obstacle.lock() = None;
             let is_suspect = has_followed_key(&control.node, &stored, newest);

@@ -16,7 +16,7 @@ use ringfort_wire::hello::{Channel, Hello, HelloAck, Initiator, ProbeAck, Respon
 use ringfort_wire::hub::{HubEvent, HubRequest};
 use ringfort_wire::leads::Leads;
 use ringfort_wire::many::{self, ReadMany};
-use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
+use ringfort_wire::map::{MapGroup, MapNode, MapReplica};
 use ringfort_wire::request::{CommandBody, Reply, Request, Status};
 use ringfort_wire::worker_report::{WorkerReport, level10};
 use ringfort_wire::{ClusterMap, FrameKind, MetaAnswer, MetaChange, PeerSecret, carried, settings};
@@ -256,7 +256,7 @@ fn use_map(map: &ClusterMap) {
     for (id, group) in map.all_groups() {
         assert!(map.group(id) == Some(group));
         let _ = (group.founders(), group.node_of(1));
-        assert!(group.peers().all(|seat| map.node(&seat.node).is_some()));
+        assert!(group.peers().all(|replica| map.node(&replica.node).is_some()));
     }
     for setting in settings::ALL {
         let _ =
@@ -281,8 +281,8 @@ pub fn sample_map() -> ClusterMap {
         machine: None,
     };
     let group = |first: u64| {
-        let seats = (1..=3).map(|n| MapSeat { node: NodeId(format!("n{n}")), replica: first + n }).collect();
-        MapGroup::new(seats, NodeId("n1".to_owned()))
+        let assigned = (1..=3).map(|n| MapReplica { node: NodeId(format!("n{n}")), id: first + n }).collect();
+        MapGroup::new(assigned, NodeId("n1".to_owned()))
     };
     ClusterMap {
         cluster_id: 5,

@@ -29,18 +29,19 @@ pub(crate) fn growing_map(before: &ClusterMap, now: &ClusterMap) -> CheckResult 
 /// # Errors
 /// An id was assigned twice.
 pub(crate) fn minted_once(before: &ClusterMap, now: &ClusterMap) -> CheckResult {
-    let seats = |map: &ClusterMap| -> Vec<(u64, GroupId, String)> {
+    let replicas = |map: &ClusterMap| -> Vec<(u64, GroupId, String)> {
         let of = |(id, group): (GroupId, &ringfort_wire::map::MapGroup)| {
-            group.peers().map(|s| (s.replica, id, s.node.0.clone())).collect::<Vec<_>>()
+            group.peers().map(|s| (s.id, id, s.node.0.clone())).collect::<Vec<_>>()
         };
         map.all_groups().flat_map(of).collect()
     };
-    let (mut old, mut new) = (seats(before), seats(now));
+    let (mut old, mut new) = (replicas(before), replicas(now));
     old.sort();
     new.sort();
     let twice = new.windows(2).find(|pair| pair[0].0 == pair[1].0).map(|pair| pair[0].0);
-    let again = new.iter().find(|seat| seat.0 < before.next_replica && old.binary_search(seat).is_err());
-    let beyond = new.iter().find(|seat| seat.0 >= now.next_replica);
+    let again =
+        new.iter().find(|replica| replica.0 < before.next_replica && old.binary_search(replica).is_err());
+    let beyond = new.iter().find(|replica| replica.0 >= now.next_replica);
     require("a replica id is given once", twice.is_none() && again.is_none() && beyond.is_none(), || {
         format!("epoch {} -> {}: {twice:?} {again:?} {beyond:?}", before.epoch, now.epoch)
     })
@@ -83,15 +84,15 @@ mod tests {
         let map = sample_map();
         let next = || ClusterMap { epoch: map.epoch + 1, ..map.clone() };
         let mut fresh = next();
-        fresh.groups[0].seats[0].replica = map.next_replica;
+        fresh.groups[0].replicas[0].id = map.next_replica;
         fresh.next_replica += 1;
         let mut again = ClusterMap { next_replica: map.next_replica + 5, ..next() };
-        again.groups[0].seats[0].replica = map.next_replica;
+        again.groups[0].replicas[0].id = map.next_replica;
         let before_again = ClusterMap { next_replica: map.next_replica + 1, ..map.clone() };
         let mut twice = next();
-        twice.groups[0].seats[0].replica = twice.groups[1].seats[0].replica;
+        twice.groups[0].replicas[0].id = twice.groups[1].replicas[0].id;
         let mut beyond = next();
-        beyond.groups[0].seats[0].replica = map.next_replica + 7;
+        beyond.groups[0].replicas[0].id = map.next_replica + 7;
         let wrong =
             [minted_once(&before_again, &again), minted_once(&map, &twice), minted_once(&map, &beyond)];
         refuses(minted_once(&map, &fresh), &wrong);

@@ -312,12 +312,12 @@ impl World {
         }
         // Consider only groups that the restart will load: the stored map may be half a second old.
         let id = &self.nodes[node].id;
-        let is_seated =
+        let is_placed =
             |group: &GroupId| map.group(*group).is_some_and(|group| group.replica_on(id).is_some());
         let groups: Vec<Vec<u16>> = self.nodes[node]
             .workers
             .iter()
-            .map(|w| w.core.iter().flat_map(|core| core.groups()).map(Group::id).filter(is_seated))
+            .map(|w| w.core.iter().flat_map(|core| core.groups()).map(Group::id).filter(is_placed))
             .map(|groups| groups.map(|group| stored_id(group.0, map.splits())).collect())
             .collect();
         let is_crash = self.options.mix.crash > 0 && self.options.fsync && self.rng.one_in(2);

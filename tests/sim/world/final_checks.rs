@@ -189,8 +189,8 @@ impl World {
                     }
                 }
             }
-            let seats = map.group(GroupId(g)).map_or(0, |group| group.seats.len());
-            if tops.iter().min() != tops.iter().max() || tops.len() != seats || expired.is_err() {
+            let replicas = map.group(GroupId(g)).map_or(0, |group| group.replicas.len());
+            if tops.iter().min() != tops.iter().max() || tops.len() != replicas || expired.is_err() {
                 // An expiry or eviction may be in flight, so check again before failing.
                 self.checks += 1;
                 if self.checks < CHECKS_MAX {

@@ -138,10 +138,10 @@ impl World {
         self.nodes.iter().all(is_named)
             && map.all_groups().all(|(group, _)| self.keeps_voters(group, &|other| other == id))
             && map.all_groups().all(|(_, group)| {
-                let proven = group.seats.iter().filter(|seat| !group.is_unproven(seat.replica));
-                let voters: BTreeSet<_> = proven.chain(&group.leaving).map(|seat| &seat.node).collect();
+                let proven = group.replicas.iter().filter(|replica| !group.is_unproven(replica.id));
+                let voters: BTreeSet<_> = proven.chain(&group.leaving).map(|replica| &replica.node).collect();
                 let is_spared =
-                    group.seats.len() > 2 && voters.iter().filter(|voter| **voter != id).count() > 1;
+                    group.replicas.len() > 2 && voters.iter().filter(|voter| **voter != id).count() > 1;
                 group.lost.is_empty() && !group.is_recovering() && is_spared
             })
     }

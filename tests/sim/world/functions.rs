@@ -34,7 +34,7 @@ impl World {
             && self.options.seed % 13 == 7
             && !self.options.is_upgrading
             && !self.options.changes_members()
-            && self.map.meta.seats.len() == self.nodes.len()
+            && self.map.meta.replicas.len() == self.nodes.len()
     }
 
     /// Sometimes returns an FCALL that performs the operation.

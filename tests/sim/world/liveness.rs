@@ -9,7 +9,7 @@ use crate::settings;
 use ringfort_engine::shard::Group;
 use ringfort_ring::NodeId;
 use ringfort_wire::GroupId;
-use ringfort_wire::map::MapSeat;
+use ringfort_wire::map::MapReplica;
 
 /// Time after healing, and after each round, within which every client must get one request answered.
 pub(super) const PROGRESS_US: u64 = 10 * SECOND;
@@ -54,19 +54,20 @@ impl World {
     fn can_spare(&self, nodes: &[usize]) -> bool {
         let map = self.newest_map();
         let is_spared = |id: &NodeId| nodes.iter().any(|&n| self.nodes[n].id == *id);
-        map.all_groups().filter(|(_, group)| group.peers().any(|seat| is_spared(&seat.node))).all(
+        map.all_groups().filter(|(_, group)| group.peers().any(|replica| is_spared(&replica.node))).all(
             |(_, group)| {
-                let proven = group.seats.iter().filter(|seat| !group.is_unproven(seat.replica));
-                let before: Vec<&MapSeat> = proven.chain(&group.leaving).collect();
+                let proven = group.replicas.iter().filter(|replica| !group.is_unproven(replica.id));
+                let before: Vec<&MapReplica> = proven.chain(&group.leaving).collect();
                 // A quarantined replica no longer votes.
-                let is_quarantined = |seat: &MapSeat| group.asides.iter().any(|a| a.replica == seat.replica);
-                let is_left = |seat: &&&MapSeat| {
-                    !is_spared(&seat.node) && !group.lost.contains(&seat.replica) && !is_quarantined(seat)
+                let is_quarantined =
+                    |replica: &MapReplica| group.asides.iter().any(|a| a.replica == replica.id);
+                let is_left = |replica: &&&MapReplica| {
+                    !is_spared(&replica.node) && !group.lost.contains(&replica.id) && !is_quarantined(replica)
                 };
                 let left = before.iter().filter(is_left).count();
-                let after = group.seats.iter().filter(|seat| !is_spared(&seat.node)).count();
-                let is_first = group.seats.len() > 2 && left < 2;
-                2 * left > before.len() && 2 * after > group.seats.len() && !is_first
+                let after = group.replicas.iter().filter(|replica| !is_spared(&replica.node)).count();
+                let is_first = group.replicas.len() > 2 && left < 2;
+                2 * left > before.len() && 2 * after > group.replicas.len() && !is_first
             },
         ) && map.all_groups().filter_map(|(_, group)| group.target.as_ref()).all(|target| {
             let left = target.replicas.iter().filter(|id| !is_spared(id)).count();

@@ -8,7 +8,7 @@ use crate::node::{Death, Node};
 use crate::options::{Fault, SECOND};
 use ringfort_cluster::meta::moves::aim_of;
 use ringfort_cluster::meta::replace::can_lose;
-use ringfort_ring::{NodeId, NodeSpec, Placement, Seats, place};
+use ringfort_ring::{NodeId, NodeSpec, Placement, ReplicaSet, place};
 use ringfort_wire::{Apply, ClusterMap, GroupId, Member, MetaChange};
 
 /// Base of the request numbers of membership changes. It separates them from changes of settings, which count from 1.
@@ -17,7 +17,7 @@ pub(super) const CHANGES: u64 = 1 << 40;
 const MEMBERS_MIN: usize = 3;
 
 /// Where the ring wants the partitions of `map` among these members.
-pub(super) fn placement(map: &ClusterMap, nodes: &[Member], replicas: u16) -> Vec<Seats> {
+pub(super) fn placement(map: &ClusterMap, nodes: &[Member], replicas: u16) -> Vec<ReplicaSet> {
     let specs: Vec<NodeSpec> =
         nodes.iter().map(|m| NodeSpec { id: m.id.clone(), weight: m.weight, zone: m.zone.clone() }).collect();
     let now = Placement { partitions: map.groups.iter().map(aim_of).collect() };
@@ -115,7 +115,7 @@ impl World {
             replicas,
             moving: map.moving,
             partitions,
-            meta: Seats { replicas: meta, leader },
+            meta: ReplicaSet { replicas: meta, leader },
             are_partitions_auto: false,
         })
     }
@@ -179,7 +179,7 @@ impl World {
             moving().any(|(_, group)| group.replica_on(id).is_some_and(|replica| group.is_unproven(replica)))
         };
         let is_leaving =
-            |id: &NodeId| moving().any(|(_, group)| group.leaving.iter().any(|seat| seat.node == *id));
+            |id: &NodeId| moving().any(|(_, group)| group.leaving.iter().any(|mapped| mapped.node == *id));
         let mut roles = Vec::new();
         roles.extend(moving().any(|(id, _)| leads(id)).then_some(Role::Leader));
         roles.extend(leads(GroupId::META).then_some(Role::MetaLeader));

@@ -134,8 +134,8 @@ impl World {
         let leaders: Vec<_> = (0..=map.partitions.get()).map(|g| self.leader_of(GroupId(g))).collect();
         let mut budgets = Vec::new();
         for (node, state) in self.nodes.iter().enumerate() {
-            let seated = map.all_groups().filter(|(_, group)| group.replica_on(&state.id).is_some());
-            let groups: Vec<_> = seated.map(|(id, _)| id).filter(|id| *id != GroupId::META).collect();
+            let placed = map.all_groups().filter(|(_, group)| group.replica_on(&state.id).is_some());
+            let groups: Vec<_> = placed.map(|(id, _)| id).filter(|id| *id != GroupId::META).collect();
             let leader = |id: &GroupId| leaders[usize::from(id.0)];
             let is_known = groups.iter().all(|id| leader(id).is_some_and(|led| self.has_contact(node, led)));
             let lasts: Vec<_> =

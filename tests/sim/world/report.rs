@@ -82,7 +82,7 @@ pub(crate) struct Report {
     pub(crate) suspects: u64,
     /// Times that two nodes together lost their power or their folders, or stayed broken.
     pub(crate) double_losses: u64,
-    /// Changes of a partition's number of seats, by the old and the new number.
+    /// Changes of a partition's number of replicas, by the old and the new number.
     pub(crate) resizes: BTreeMap<(usize, usize), u64>,
     /// Power losses during changes of the durability, by step. The next field counts those that hit all nodes.
     pub(crate) power_losses: BTreeMap<Step, u64>,

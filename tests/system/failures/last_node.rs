@@ -121,8 +121,8 @@ fn two_survivors_of_five_keep_all_that_they_have_and_take_new_nodes() {
     });
     let map = cluster.map_json();
     let nodes_of = |partition: usize| -> Vec<usize> {
-        let seats = map["groups"][partition]["seats"].as_array().expect("the seats");
-        (0..5).filter(|n| seats.iter().any(|seat| seat["node"] == format!("n{}", n + 1))).collect()
+        let replicas = map["groups"][partition]["seats"].as_array().expect("the replicas");
+        (0..5).filter(|n| replicas.iter().any(|replica| replica["node"] == format!("n{}", n + 1))).collect()
     };
     let lost = nodes_of(0);
     lost.iter().for_each(|&n| lose_folder(&mut cluster, n));

@@ -171,11 +171,11 @@ fn a_receiver_that_is_lost_for_good_holds_nothing_up() {
     let (code, said) = command(&cluster, &["abort", "--config", "FILE"]);
     assert!(code == Some(0) && said.contains("the change is aborted"), "{said}");
     assert_eq!(shares(&cluster).len(), 3);
-    let seats = |groups: &serde_json::Value| -> Vec<serde_json::Value> {
+    let replicas = |groups: &serde_json::Value| -> Vec<serde_json::Value> {
         groups.as_array().into_iter().flatten().map(|group| group["seats"].clone()).collect()
     };
-    let after = seats(&cluster.map_json()["groups"]);
-    let same = seats(&before).iter().zip(&after).filter(|(before, after)| before == after).count();
+    let after = replicas(&cluster.map_json()["groups"]);
+    let same = replicas(&before).iter().zip(&after).filter(|(before, after)| before == after).count();
     assert!(same >= 12, "what had not moved was not copied either: {same} of 16 are as they were");
 
     lose_receiver(&mut cluster, n4);

@@ -69,7 +69,7 @@ fn apply_puts_each_key_in_force_that_can_change() {
     for key in keys_that(Change::Apply).filter(|key| key.name != "password_file") {
         let (value, is_in_force): (&str, IsInForce<'_>) = match key.name {
             "partitions" => ("64", &|map| map.partitions.get() == 64 && !map.sizing().are_partitions_auto),
-            "replicas" => ("1", &|map| map.groups.iter().all(|group| group.seats.len() == 1)),
+            "replicas" => ("1", &|map| map.groups.iter().all(|group| group.replicas.len() == 1)),
             "leaders" => ("'Auto'", &|map| map.leader_preference().name == "auto"),
             "durability" => ("'buffered'", &|map| !map.fsync),
             "maxmemory" => ("'8mb'", &|_| get(&cluster, "maxmemory") == "8388608"),

@@ -54,12 +54,12 @@ fn the_newest_logs_complete_a_bare_majority_once_all_members_are_there() {
 #[test]
 fn a_partition_without_a_current_majority_waits_for_its_own_nodes() {
     let mut map = sample_map();
-    map.groups[0].seats[0].node = id(4);
+    map.groups[0].replicas[0].node = id(4);
     let states = [Current, Current, OLD];
     assert_eq!(step(&map, &states, 3), wait_for(&[4]));
     map.groups[0].loss_accepted_ms = Some(1);
     assert_eq!(step(&map, &states, 3), StartAfterCommit);
-    map.groups[1].seats.retain(|seat| seat.node == id(3));
+    map.groups[1].replicas.retain(|replica| replica.node == id(3));
     assert_eq!(step(&map, &states, 3), StartAfterCommit, "nobody else has a sole copy");
 }
 

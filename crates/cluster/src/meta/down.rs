@@ -16,10 +16,10 @@
 //! - A node that is nearly full gives a replica away by the same write ([`relief`]).
 
 use super::moves::aim_of;
-use super::plan::{meta_seats, placement_of};
+use super::plan::{meta_replicas, placement_of};
 use super::split::needs_placement;
 use ringfort_ring::room::Sizes;
-use ringfort_ring::{Move, NodeId, NodeSpec, Placement, Seats, place, place_by_shares};
+use ringfort_ring::{Move, NodeId, NodeSpec, Placement, ReplicaSet, place, place_by_shares};
 use ringfort_wire::{ClusterMap, Down, budget};
 use std::collections::BTreeSet;
 
@@ -52,7 +52,7 @@ pub fn down_change(map: &ClusterMap, down: &BTreeSet<NodeId>, bytes: &[u64]) -> 
     let are_children_due = needs_placement(map) && map.parents().is_none();
     let is_known = !are_children_due && map.nodes.iter().all(|node| node.is_down == down.contains(&node.id));
     let aims = now.partitions.iter().chain([&meta_now]);
-    if is_known && !aims.flat_map(|seats| &seats.replicas).any(|id| down.contains(id)) {
+    if is_known && !aims.flat_map(|replica_set| &replica_set.replicas).any(|id| down.contains(id)) {
         return None;
     }
     let (next, meta) =
@@ -87,9 +87,9 @@ pub fn relief(map: &ClusterMap, bytes: &[u64]) -> Option<(Down, Move)> {
 fn places(
     map: &ClusterMap,
     down: &BTreeSet<NodeId>,
-    (now, meta_now): (&Placement, &Seats),
+    (now, meta_now): (&Placement, &ReplicaSet),
     bytes: &[u64],
-) -> Option<(Placement, Seats)> {
+) -> Option<(Placement, ReplicaSet)> {
     let nodes = usable_nodes(&map.members(), map.replicas, |id| down.contains(id))?;
     let sizes = Sizes { nodes: &nodes, rooms: &budget::ceilings(map), partitions: bytes };
     let mut next = place(Some(now), &nodes, map.partitions, map.replicas).ok()?;
@@ -102,12 +102,12 @@ fn places(
     let is_rebalancing =
         needs_placement(map) || map.nodes.iter().any(|node| node.is_down && !down.contains(&node.id));
     for (group, (was, is)) in map.groups.iter().zip(now.partitions.iter().zip(&mut next.partitions)) {
-        let lost = group.seats.iter().filter(|seat| down.contains(&seat.node)).count();
+        let lost = group.replicas.iter().filter(|replica| down.contains(&replica.node)).count();
         let stays = if super::lost::can_restart(map, group) {
             !is_rebalancing && !down.contains(&was.leader)
         } else {
             // A group without a live majority cannot change its configuration.
-            lost * 2 >= group.seats.len()
+            lost * 2 >= group.replicas.len()
         };
         if stays {
             is.clone_from(was);
@@ -123,7 +123,7 @@ fn places(
     {
         next.clone_from(now);
     }
-    Some((next, meta_seats(Some(meta_now), &nodes, map.replicas)))
+    Some((next, meta_replicas(Some(meta_now), &nodes, map.replicas)))
 }
 
 #[cfg(test)]
@@ -144,11 +144,11 @@ mod tests {
         let n4 = MapNode { id: NodeId("n4".into()), store_id: 44, ..map.nodes[0].clone() };
         map.nodes.push(n4);
         let placed = place(None, &map.members(), map.partitions, 3).unwrap();
-        for (group, seats) in map.groups.iter_mut().zip(placed.partitions) {
-            for (seat, node) in group.seats.iter_mut().zip(&seats.replicas) {
-                seat.node = node.clone();
+        for (group, replica_set) in map.groups.iter_mut().zip(placed.partitions) {
+            for (replica, node) in group.replicas.iter_mut().zip(&replica_set.replicas) {
+                replica.node = node.clone();
             }
-            group.leader = seats.leader;
+            group.leader = replica_set.leader;
         }
         map
     }
@@ -163,7 +163,7 @@ mod tests {
             let groups: Vec<_> = map.all_groups().map(|(id, group)| (id.0, group.clone())).collect();
             for (id, group) in groups {
                 arrived(map, &[(id, group.joining)]);
-                left(map, &[(id, group.leaving.iter().map(|seat| seat.replica).collect())]);
+                left(map, &[(id, group.leaving.iter().map(|replica| replica.id).collect())]);
             }
             advance(map);
         }
@@ -182,7 +182,7 @@ mod tests {
         assert_eq!(down_change(&map, &ids(&[]), &[]), None);
         assert_eq!(declare_down(&mut map, &["n4"]) as usize, share, "each of its replicas once");
         assert_eq!(held(&map, "n4"), 0);
-        assert!(map.groups.iter().all(|group| group.seats.len() == 3));
+        assert!(map.groups.iter().all(|group| group.replicas.len() == 3));
         assert!(map.nodes[3].is_down && !map.nodes[3].is_leaving, "it stays a member");
         assert_eq!(declare_down(&mut map, &[]) as usize, share);
         assert!(held(&map, "n4") == share && !map.nodes[3].is_down);
@@ -210,11 +210,11 @@ mod tests {
     fn a_group_that_cannot_agree_stays_where_it_is() {
         let mut map = four();
         for group in &mut map.groups {
-            group.seats.truncate(1);
-            group.leader = group.seats[0].node.clone();
+            group.replicas.truncate(1);
+            group.leader = group.replicas[0].node.clone();
         }
         map.replicas = 1;
-        let lost = map.groups[0].seats[0].node.0.clone();
+        let lost = map.groups[0].replicas[0].node.0.clone();
         let before = held(&map, &lost);
         declare_down(&mut map, &[&lost]);
         assert_eq!(held(&map, &lost), before);

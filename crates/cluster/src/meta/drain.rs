@@ -1,14 +1,14 @@
 //! Keeps leadership off a node for a while: `ringfort drain` before a restart, `ringfort undrain` after it.
 //!
 //! A drained node keeps its replicas, and they still vote. Each group that prefers it as leader gets a *deputy*:
-//! another of its seats, which leads instead. The meta group recomputes the deputies from the map after every
-//! operation, so a deputy never stays in place after losing its seat or being drained. The preferred leader itself is
+//! another of its places, which leads instead. The meta group recomputes the deputies from the map after every
+//! operation, so a deputy never stays in place after losing its place or being drained. The preferred leader itself is
 //! not changed, so leadership returns when the node is undrained. The key `leaders` uses deputies in the same way
 //! (`leaders.rs`).
 
 use super::leaders::Tiers;
 use ringfort_ring::NodeId;
-use ringfort_wire::map::{MapGroup, MapSeat};
+use ringfort_wire::map::{MapGroup, MapReplica};
 use ringfort_wire::meta::MetaError;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub fn drain(map: &mut ClusterMap, node: &NodeId, is_drained: bool) -> Result<()
     let can_lead = |id: &NodeId| id != node && map.node(id).is_some_and(|node| !node.is_drained);
     let is_left_without = |group: &MapGroup| {
         let target = group.target.as_ref().map(|target| target.replicas.iter().any(can_lead));
-        target == Some(false) || !group.seats.iter().any(|seat| can_lead(&seat.node))
+        target == Some(false) || !group.replicas.iter().any(|replica| can_lead(&replica.node))
     };
     if is_drained && map.all_groups().any(|(_, group)| is_left_without(group)) {
         return Err(MetaError::AllDrained);
@@ -35,10 +35,10 @@ pub fn drain(map: &mut ClusterMap, node: &NodeId, is_drained: bool) -> Result<()
     Ok(())
 }
 
-/// Assigns a deputy to each group that has a seat in a lower tier than its preferred leader's, and returns whether the map
+/// Assigns a deputy to each group that has a place in a lower tier than its preferred leader's, and returns whether the map
 /// changed.
 ///
-/// A deputy in the lowest tier is kept. Otherwise the seat of that tier is chosen whose node leads the fewest groups for its
+/// A deputy in the lowest tier is kept. Otherwise the replica of that tier is chosen whose node leads the fewest groups for its
 /// weight.
 pub(crate) fn deputize(map: &mut ClusterMap) -> bool {
     let tiers = Tiers::of(map);
@@ -50,12 +50,15 @@ pub(crate) fn deputize(map: &mut ClusterMap) -> bool {
     // Drop deputies that are no longer needed or valid, and count the leaders that are already decided.
     for (id, group) in (0..).map(GroupId).zip(core::iter::once(meta).chain(groups)) {
         let tier = |node: &NodeId| tiers.of_replica(id, group, node);
-        let seats = || group.seats.iter().filter(|seat| weights.contains_key(&seat.node));
-        let lowest =
-            seats().map(|seat| tier(&seat.node)).min().filter(|lowest| *lowest < tier(&group.leader));
-        let candidates: Vec<MapSeat> =
-            seats().filter(|seat| Some(tier(&seat.node)) == lowest).cloned().collect();
-        is_changed |= group.deputy.take_if(|node| candidates.iter().all(|seat| seat.node != *node)).is_some();
+        let replicas = || group.replicas.iter().filter(|replica| weights.contains_key(&replica.node));
+        let lowest = replicas()
+            .map(|replica| tier(&replica.node))
+            .min()
+            .filter(|lowest| *lowest < tier(&group.leader));
+        let candidates: Vec<MapReplica> =
+            replicas().filter(|replica| Some(tier(&replica.node)) == lowest).cloned().collect();
+        is_changed |=
+            group.deputy.take_if(|node| candidates.iter().all(|replica| replica.node != *node)).is_some();
         if group.deputy.is_none() && !candidates.is_empty() {
             open.push((group, candidates));
         } else {
@@ -64,11 +67,11 @@ pub(crate) fn deputize(map: &mut ClusterMap) -> bool {
     }
     // Fill the vacancies. Joining replicas come last, since they may not vote yet.
     for (group, candidates) in open {
-        let deputy = candidates.iter().min_by_key(|seat| {
-            let load = (leads.get(&seat.node).copied().unwrap_or(0) + 1) * 1_000_000;
-            (group.joining.contains(&seat.replica), load / weights[&seat.node], &seat.node)
+        let deputy = candidates.iter().min_by_key(|replica| {
+            let load = (leads.get(&replica.node).copied().unwrap_or(0) + 1) * 1_000_000;
+            (group.joining.contains(&replica.id), load / weights[&replica.node], &replica.node)
         });
-        group.deputy = deputy.map(|seat| seat.node.clone());
+        group.deputy = deputy.map(|replica| replica.node.clone());
         is_changed |= group.deputy.is_some();
         *leads.entry(group.wanted_leader().clone()).or_default() += 1;
     }
@@ -131,18 +134,18 @@ mod tests {
     }
 
     #[test]
-    fn a_deputy_holds_a_seat_and_is_not_drained_whatever_happens() {
+    fn a_deputy_holds_a_replica_and_is_not_drained_whatever_happens() {
         let mut map = sample_map();
         set(&mut map, 1, true).unwrap();
-        // n2 loses its seat in a partition that prefers n1.
+        // n2 loses its replica in a partition that prefers n1.
         let at = map.groups.iter().position(|group| group.leader == id(1)).unwrap();
         map.groups[at].deputy = Some(id(2));
-        map.groups[at].seats.retain(|seat| seat.node != id(2));
+        map.groups[at].replicas.retain(|replica| replica.node != id(2));
         assert!(deputize(&mut map));
         assert_eq!(*map.groups[at].wanted_leader(), id(3));
         assert!(!deputize(&mut map));
-        // With no other seat left, a drained leader is better than none.
-        map.groups[at].seats.retain(|seat| seat.node == id(1));
+        // With no other replica left, a drained leader is better than none.
+        map.groups[at].replicas.retain(|replica| replica.node == id(1));
         deputize(&mut map);
         assert_eq!(*map.groups[at].wanted_leader(), id(1));
         assert_eq!(moves::aim_of(&map.groups[at]).leader, id(1));

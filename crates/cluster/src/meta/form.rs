@@ -8,7 +8,7 @@
 //! The other nodes accept the map only if it lists their own store id. A node that lost its folder has a new store id,
 //! and must not return under replica ids that have already voted. It asks to rejoin with fresh replica ids instead.
 
-use super::plan::meta_seats;
+use super::plan::meta_replicas;
 use super::replace::can_lose;
 use crate::config::{Config, Durability, NodeConfig, OrAuto};
 use crate::memory::machine_id;
@@ -16,7 +16,7 @@ use crate::sort;
 use ringfort_resp::level;
 use ringfort_ring::{NodeId, NodeSpec, PlaceError, place};
 use ringfort_wire::hello::ProbeAck;
-use ringfort_wire::map::{ClusterMap, Machine, MapGroup, MapNode, MapSeat};
+use ringfort_wire::map::{ClusterMap, Machine, MapGroup, MapNode, MapReplica};
 use ringfort_wire::settings::MAXMEMORY;
 
 /// The start of the error of `RINGFORT MAP` on a node that has found no cluster. The reason follows after a colon.
@@ -142,16 +142,20 @@ fn formed_by(config: &Config, own: Own<'_>, stores: &[(NodeId, u128)]) -> Result
     let placement = place(None, &specs, partitions, config.cluster.replicas)?;
     let mut next_replica = 1;
     let mut group = |nodes: &[NodeId], leader: &NodeId| {
-        let seats = nodes.iter().map(|node| {
-            let seat = MapSeat { node: node.clone(), replica: next_replica };
+        let replica_set = nodes.iter().map(|node| {
+            let mapped = MapReplica { node: node.clone(), id: next_replica };
             next_replica += 1;
-            seat
+            mapped
         });
-        MapGroup::new(seats.collect(), leader.clone())
+        MapGroup::new(replica_set.collect(), leader.clone())
     };
-    let meta = meta_seats(None, &specs, config.cluster.replicas);
+    let meta = meta_replicas(None, &specs, config.cluster.replicas);
     let meta = group(&meta.replicas, &meta.leader);
-    let groups = placement.partitions.iter().map(|seats| group(&seats.replicas, &seats.leader)).collect();
+    let groups = placement
+        .partitions
+        .iter()
+        .map(|replica_set| group(&replica_set.replicas, &replica_set.leader))
+        .collect();
     let mut nodes: Vec<MapNode> = config
         .nodes
         .iter()
@@ -231,7 +235,7 @@ mod tests {
         assert_eq!((map.epoch, map.cluster_id, map.nodes[0].store_id), (1, 99, 7));
         assert_eq!(map.feature_level, level::OLDEST_SERVED, "that of the oldest version among them");
         let ids: std::collections::BTreeSet<u64> =
-            map.all_groups().flat_map(|(_, g)| g.seats.iter().map(|s| s.replica)).collect();
+            map.all_groups().flat_map(|(_, g)| g.replicas.iter().map(|s| s.id)).collect();
         assert_eq!(ids.len(), 65 * 3, "replica ids are distinct");
         let n2 = NodeId("n2".into());
         assert!(matches!(
@@ -292,7 +296,7 @@ mod tests {
         let joins = Step::Rejoin { old_store: 0, cluster: sample_map().name };
         assert_eq!(waits(&invited), joins);
         let mut alone = sample_map();
-        alone.meta.seats.retain(|s| s.node == n2);
+        alone.meta.replicas.retain(|s| s.node == n2);
         formed.1.as_mut().unwrap().map = alone.to_json();
         assert!(matches!(step(&config(), lost, &[formed]).unwrap(), Step::Stranger(_)));
     }

@@ -165,7 +165,7 @@ pub(super) fn transfer(map: &mut ClusterMap, partition: PartitionId, node: NodeI
     if tier == Tier::Drained {
         return Err(MetaError::Drained);
     }
-    let is_exception = group.seats.iter().any(|seat| tiers.of_node(&seat.node) < tier);
+    let is_exception = group.replicas.iter().any(|replica| tiers.of_node(&replica.node) < tier);
     let mut is_changed = group.leader != node;
     group.leader = node;
     is_changed |= map.change_leader_preference(|preference| {

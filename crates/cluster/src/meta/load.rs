@@ -48,7 +48,8 @@ pub fn transfers<'a>(
         let Some(from) = owner(leader, partition) else { continue };
         *rates.entry((leader, from.worker)).or_default() += rate;
         let group = map.groups.get(usize::from(partition.0)).filter(|it| from.is_busy && it.is_settled());
-        let nodes = group.iter().flat_map(|group| &group.seats).filter_map(|seat| map.node(&seat.node));
+        let nodes =
+            group.iter().flat_map(|group| &group.replicas).filter_map(|replica| map.node(&replica.node));
         for node in nodes.filter(|node| !node.is_drained && !node.is_down && !unfit.contains(&node.id)) {
             let to = owner(&node.id, partition).filter(|to| !to.is_busy);
             candidates.extend(to.map(|to| (partition, rate, (leader, from.worker), (&node.id, to.worker))));

@@ -113,7 +113,7 @@ pub(super) fn set_at_first(map: &mut ClusterMap) {
 /// Whether a partition restarts by itself when it loses a replica.
 pub(super) fn can_restart(map: &ClusterMap, group: &MapGroup) -> bool {
     map.node_leases().is_some_and(|leases| {
-        leases.is_on && group.peers().all(|seat| !leases.unconfirmed.contains(&seat.node))
+        leases.is_on && group.peers().all(|replica| !leases.unconfirmed.contains(&replica.node))
     })
 }
 
@@ -161,7 +161,7 @@ pub fn restart_all(map: &ClusterMap, epoch_min: u64, now_ms: u64) -> Option<Chan
 
 /// A moving partition is lost with either of its nodes, because the map does not show which of them vote.
 fn is_lost(group: &MapGroup, living: &BTreeSet<NodeId>) -> bool {
-    group.peers().any(|seat| !living.contains(&seat.node))
+    group.peers().any(|replica| !living.contains(&replica.node))
         || !group.lost.is_empty()
         || !group.asides.is_empty()
         || is_stopped(group)

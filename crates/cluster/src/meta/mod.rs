@@ -199,7 +199,7 @@ impl MetaMachine {
             MetaChange::Aside(reports) => {
                 map.map(|map| recover::record_quarantined(map, &reports, log_time_ms))
             }
-            MetaChange::Reseat(replicas) => map.map(|map| recover::reseat(map, &replicas)),
+            MetaChange::ReplaceReplicas(replicas) => map.map(|map| recover::replace_replicas(map, &replicas)),
             MetaChange::Recover { group, incarnation, accept_loss } => {
                 recover::recover(map?, group, incarnation, accept_loss, log_time_ms)
             }
@@ -466,7 +466,7 @@ mod tests {
             assert_eq!((state, map.fsync), ((epoch, wants_fsync, awaited), false), "{step:?}");
         }
         // The last node never reports, but its replicas leave.
-        machine.map.as_mut().unwrap().groups.iter_mut().for_each(|group| group.seats.truncate(2));
+        machine.map.as_mut().unwrap().groups.iter_mut().for_each(|group| group.replicas.truncate(2));
         assert!(is_done(&mut machine, &set(&[])));
         assert!(machine.map().unwrap().fsync);
         assert!(take_step(&mut machine, &request(false, 5)) && !machine.map().unwrap().wants_fsync());

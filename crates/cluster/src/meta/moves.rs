@@ -1,7 +1,7 @@
 //! Carries out membership changes, by moving replicas between nodes a few at a time.
 //!
 //! There is no coordinator. A group whose replicas are not yet where they belong has a `target` in the map. After every
-//! operation in the meta group's log, [`advance`] gives a bounded number of groups their next seats, based on the map
+//! operation in the meta group's log, [`advance`] gives a bounded number of groups their next places, based on the map
 //! alone. Each group's leader changes the Raft configuration to match (`ringfort::shard::membership`) and reports the
 //! result, which is the next operation. The plan is thus replicated with the map: a crash cannot interrupt it, and two
 //! leaders of the meta group cannot disagree about it.
@@ -9,7 +9,7 @@
 //! ```text
 //! Apply         --> members, targets   groups that must change get a `target`; removed nodes are `is_leaving`
 //! Replace       --> a new node joined  replicas move to a node only once its data folder is known
-//! advance       --> seats              one replica of a group is exchanged for one on another node
+//! advance       --> places              one replica of a group is exchanged for one on another node
 //! Arrived, Left --> group is settled   it takes its next step, or has reached its target
 //! advance       --> end of the change  no group has a target; leaving nodes are removed from the map
 //! Abort         --> targets            groups are aimed back at their original placement
@@ -17,9 +17,9 @@
 //! ```
 //!
 //! A lost node does not block a change. If a group is waiting for a replica on a node that a later change or an abort
-//! has removed from its target, [`advance`] redirects the exchange. The seat returns to the outgoing replica under its
+//! has removed from its target, [`advance`] redirects the exchange. The place returns to the outgoing replica under its
 //! old id, because that replica is still running and may still vote. If the outgoing replica is not wanted either, the
-//! seat goes to a new one. Only the group's own log says who votes: if the old replica has already been removed, the
+//! place goes to a new one. Only the group's own log says who votes: if the old replica has already been removed, the
 //! leader reports that and the node gets a new replica. So no replica id is ever added to a group twice.
 //!
 //! # Limits
@@ -30,8 +30,8 @@
 
 mod room;
 
-use ringfort_ring::{NodeId, Seats};
-use ringfort_wire::map::{MapChange, MapGroup, MapNode, MapSeat};
+use ringfort_ring::{NodeId, ReplicaSet};
+use ringfort_wire::map::{MapChange, MapGroup, MapNode, MapReplica};
 use ringfort_wire::meta::{Apply, Down, Member, MetaError};
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::{BTreeMap, VecDeque};
@@ -54,7 +54,7 @@ pub fn apply(map: &mut ClusterMap, wanted: &Apply, at_ms: u64) -> Result<(), Met
         && wanted.moving == map.moving
         && wanted.are_partitions_auto == map.sizing().are_partitions_auto
         && map.nodes.iter().filter(|node| !node.is_leaving).map(member_of).eq(wanted.nodes.iter().cloned())
-        && map.all_groups().zip(placed.clone()).all(|((_, group), seats)| aim_of(group) == *seats);
+        && map.all_groups().zip(placed.clone()).all(|((_, group), replicas)| aim_of(group) == *replicas);
     // Check for a repeat before checking the epoch: the first copy of a resent change has already raised
     // `planned_epoch`.
     if is_same {
@@ -92,7 +92,7 @@ pub(crate) fn down(map: &mut ClusterMap, wanted: &Down, at_ms: u64) -> Result<()
         is_news |= core::mem::replace(&mut node.is_down, is_down) != is_down;
     }
     let placed = core::iter::once(&wanted.meta).chain(&wanted.partitions);
-    if map.all_groups().zip(placed.clone()).any(|((_, group), seats)| aim_of(group) != *seats) {
+    if map.all_groups().zip(placed.clone()).any(|((_, group), replicas)| aim_of(group) != *replicas) {
         let first = MapChange { is_repair: true, ..new_change(map, at_ms) };
         let change = map.change.take().unwrap_or(first);
         let total = aim_all(map, placed);
@@ -105,21 +105,21 @@ pub(crate) fn down(map: &mut ClusterMap, wanted: &Down, at_ms: u64) -> Result<()
 }
 
 /// Replaces the change in progress with a repair towards `placement`, which is in order of group id.
-pub(super) fn start_repair(map: &mut ClusterMap, placement: &[Seats], at_ms: u64) {
-    // An operator's change may join the repair. Aborting it must not return the groups to their few present seats.
-    for (group, seats) in groups_mut(map).zip(placement) {
-        group.before = Some(seats.clone());
+pub(super) fn start_repair(map: &mut ClusterMap, placement: &[ReplicaSet], at_ms: u64) {
+    // An operator's change may join the repair. Aborting it must not return the groups to their few present replicas.
+    for (group, replicas) in groups_mut(map).zip(placement) {
+        group.before = Some(replicas.clone());
     }
     let total = aim_all(map, placement.iter());
     map.change = Some(MapChange { total, is_repair: true, ..new_change(map, at_ms) });
 }
 
-/// Aims one partition at `seats`. This starts a repair, or becomes part of the change in progress.
-pub(super) fn repair_partition(map: &mut ClusterMap, partition: usize, seats: Seats, at_ms: u64) {
+/// Aims one partition at `replicas`. This starts a repair, or becomes part of the change in progress.
+pub(super) fn repair_partition(map: &mut ClusterMap, partition: usize, replicas: ReplicaSet, at_ms: u64) {
     let repair = MapChange { is_repair: true, ..new_change(map, at_ms) };
     let group = &mut map.groups[partition];
-    group.before.get_or_insert_with(|| seats.clone());
-    aim(group, seats);
+    group.before.get_or_insert_with(|| replicas.clone());
+    aim(group, replicas);
     map.change.get_or_insert(repair).total += received(group);
 }
 
@@ -157,7 +157,7 @@ pub(crate) fn abort(map: &mut ClusterMap) -> Result<(), MetaError> {
         map.moving = change.moving;
         super::leaders::restore(map);
         let back = |group: &MapGroup| group.before.clone().unwrap_or_else(|| group.placed());
-        let back: Vec<Seats> = map.all_groups().map(|(_, group)| back(group)).collect();
+        let back: Vec<ReplicaSet> = map.all_groups().map(|(_, group)| back(group)).collect();
         change.total = aim_all(map, back.iter());
     }
     map.change = Some(change);
@@ -204,7 +204,7 @@ pub(crate) fn advance(map: &mut ClusterMap) {
     }
 }
 
-/// Gives groups their next seats, and returns whether the map changed. `epoch` is the epoch that the changed map will
+/// Gives groups their next replicas, and returns whether the map changed. `epoch` is the epoch that the changed map will
 /// have.
 fn begin_moves(map: &mut ClusterMap, epoch: u64) -> bool {
     let mut room = MoveCapacity::of(map);
@@ -230,8 +230,8 @@ fn begin_moves(map: &mut ClusterMap, epoch: u64) -> bool {
                 is_changed = true;
             }
             exchanges.extend(next.into_iter().map(|exchange| (at, exchange)));
-        } else if let Some(seats) = turned(group, &target, &mut room) {
-            seat(group, &target, seats);
+        } else if let Some(replicas) = turned(group, &target, &mut room) {
+            set_replicas(group, &target, replicas);
             group.turned_epoch = epoch;
             is_changed = true;
         }
@@ -242,75 +242,76 @@ fn begin_moves(map: &mut ClusterMap, epoch: u64) -> bool {
     let mut groups: Vec<&mut MapGroup> = groups_mut(map).collect();
     for StartedMove { group, come, go } in begun {
         let Some(target) = groups[group].target.clone() else { continue };
-        let stays = groups[group].seats.iter().filter(|seat| !go.contains(&seat.node));
-        let seats = stays.cloned().chain(come).collect();
-        seat(groups[group], &target, seats);
+        let stays = groups[group].replicas.iter().filter(|replica| !go.contains(&replica.node));
+        let replicas = stays.cloned().chain(come).collect();
+        set_replicas(groups[group], &target, replicas);
     }
     map.next_replica = room.next_replica;
     is_changed
 }
 
-/// Sets a group's seats. If the preferred leader loses its seat, the target's leader takes over if it has one, and
-/// otherwise the first seat.
-fn seat(group: &mut MapGroup, target: &Seats, mut seats: Vec<MapSeat>) {
-    let is_seated = |node: &NodeId| seats.iter().any(|seat| seat.node == *node);
-    if !is_seated(&group.leader) {
-        let next_leader = if is_seated(&target.leader) {
+/// Sets a group's replicas. If the preferred leader loses its replica, the target's leader takes over if it has one, and
+/// otherwise the first replica.
+fn set_replicas(group: &mut MapGroup, target: &ReplicaSet, mut replicas: Vec<MapReplica>) {
+    let is_placed = |node: &NodeId| replicas.iter().any(|replica| replica.node == *node);
+    if !is_placed(&group.leader) {
+        let next_leader = if is_placed(&target.leader) {
             Some(&target.leader)
         } else {
-            seats.first().map(|seat| &seat.node)
+            replicas.first().map(|replica| &replica.node)
         };
         group.leader = next_leader.unwrap_or(&target.leader).clone();
     }
-    sort::by(&mut seats, |a, b| a.node.cmp(&b.node));
-    group.set_seats(seats);
+    sort::by(&mut replicas, |a, b| a.node.cmp(&b.node));
+    group.set_replicas(replicas);
 }
 
 /// Redirects an unsettled group whose target has changed in the middle of an exchange.
 ///
-/// Seats on nodes outside the target go back to outgoing replicas, or to new replicas as far as nodes have capacity.
-/// Returns the new seats, or `None` if nothing changes.
-fn turned(group: &MapGroup, target: &Seats, room: &mut MoveCapacity) -> Option<Vec<MapSeat>> {
-    let is_wanted = |seat: &MapSeat| target.replicas.contains(&seat.node);
-    let (mut seats, mut strays): (Vec<MapSeat>, Vec<MapSeat>) =
-        group.seats.iter().cloned().partition(is_wanted);
-    // Strays are seats outside the target. Give up first those that are not yet known to vote.
-    sort::by_key(&mut strays, |seat| !group.is_unproven(seat.replica));
+/// Places on nodes outside the target go back to outgoing replicas, or to new replicas as far as nodes have capacity.
+/// Returns the new places, or `None` if nothing changes.
+fn turned(group: &MapGroup, target: &ReplicaSet, room: &mut MoveCapacity) -> Option<Vec<MapReplica>> {
+    let is_wanted = |replica: &MapReplica| target.replicas.contains(&replica.node);
+    let (mut replicas, mut strays): (Vec<MapReplica>, Vec<MapReplica>) =
+        group.replicas.iter().cloned().partition(is_wanted);
+    // Strays are replicas outside the target. Give up first those that are not yet known to vote.
+    sort::by_key(&mut strays, |replica| !group.is_unproven(replica.id));
     let mut strays = VecDeque::from(strays);
-    let is_missing = |seats: &[MapSeat], node: &NodeId| seats.iter().all(|seat| seat.node != *node);
+    let is_missing =
+        |replicas: &[MapReplica], node: &NodeId| replicas.iter().all(|replica| replica.node != *node);
     let mut is_changed = false;
     // Prefer outgoing replicas that are wanted again: they need no transfer of state.
-    let leaves = |seat: &&MapSeat| !group.lost.contains(&seat.replica);
-    for old in group.leaving.iter().filter(leaves).filter(|seat| is_wanted(seat)) {
-        let is_vacant = seats.len() + strays.len() < target.replicas.len();
-        if is_missing(&seats, &old.node) && (strays.pop_front().is_some() || is_vacant) {
-            seats.push(old.clone());
+    let leaves = |replica: &&MapReplica| !group.lost.contains(&replica.id);
+    for old in group.leaving.iter().filter(leaves).filter(|replica| is_wanted(replica)) {
+        let is_vacant = replicas.len() + strays.len() < target.replicas.len();
+        if is_missing(&replicas, &old.node) && (strays.pop_front().is_some() || is_vacant) {
+            replicas.push(old.clone());
             is_changed = true;
         }
     }
     // Two replicas of one group cannot run on one node.
-    let is_taken = |node: &NodeId| group.leaving.iter().filter(leaves).any(|seat| seat.node == *node);
+    let is_taken = |node: &NodeId| group.leaving.iter().filter(leaves).any(|replica| replica.node == *node);
     // A shrinking group depends on the replicas that stay. One of them may be lost, and a group of two needs both.
-    let shrinks = group.leaving.len() > 1 || group.seats.len() < 3;
+    let shrinks = group.leaving.len() > 1 || group.replicas.len() < 3;
     let is_shrinking = shrinks && group.joining.is_empty() && group.returned.is_empty();
     while let Some(stray) = strays.front() {
-        if !group.is_unproven(stray.replica) && (is_changed || !is_shrinking) {
+        if !group.is_unproven(stray.id) && (is_changed || !is_shrinking) {
             break;
         }
-        let missing = || target.replicas.iter().filter(|node| is_missing(&seats, node));
+        let missing = || target.replicas.iter().filter(|node| is_missing(&replicas, node));
         let fresh = missing().find(|node| !is_taken(node) && room.admits(node)).cloned();
         if fresh.is_none() && missing().next().is_some() {
             break;
         }
-        seats.extend(fresh.map(|node| room.new_seat(node)));
+        replicas.extend(fresh.map(|node| room.new_replica(node)));
         strays.pop_front();
         is_changed = true;
     }
-    // Keep the remaining strays until every node of the target has a seat.
-    if target.replicas.iter().any(|node| is_missing(&seats, node)) {
-        seats.extend(strays);
+    // Keep the remaining strays until every node of the target has a place.
+    if target.replicas.iter().any(|node| is_missing(&replicas, node)) {
+        replicas.extend(strays);
     }
-    is_changed.then_some(seats)
+    is_changed.then_some(replicas)
 }
 
 /// Ends the change: removes the leaving nodes, which hold no replicas any more, and forgets the earlier placement.
@@ -330,32 +331,32 @@ fn end(map: &mut ClusterMap) {
     }
 }
 
-/// Returns a group's final placement: its target if it has one, otherwise its current seats.
-pub fn aim_of(group: &MapGroup) -> Seats {
+/// Returns a group's final placement: its target if it has one, otherwise its current replicas.
+pub fn aim_of(group: &MapGroup) -> ReplicaSet {
     group.target.clone().unwrap_or_else(|| group.placed())
 }
 
 /// Sets every group's target from `placed`, in order of group id. Returns the number of replicas to be transferred.
-fn aim_all<'a>(map: &mut ClusterMap, placed: impl Iterator<Item = &'a Seats>) -> u32 {
+fn aim_all<'a>(map: &mut ClusterMap, placed: impl Iterator<Item = &'a ReplicaSet>) -> u32 {
     let mut total = 0;
-    for (group, seats) in groups_mut(map).zip(placed) {
-        aim(group, seats.clone());
+    for (group, replicas) in groups_mut(map).zip(placed) {
+        aim(group, replicas.clone());
         total += received(group);
     }
     total
 }
 
-fn aim(group: &mut MapGroup, seats: Seats) {
+fn aim(group: &mut MapGroup, replicas: ReplicaSet) {
     let placed = group.placed();
-    let is_there = placed == seats;
+    let is_there = placed == replicas;
     // Save only the first placement, so that an abort undoes several changes in a row.
     if !is_there && group.before.is_none() {
         group.before = Some(placed);
     }
-    group.target = (!is_there).then_some(seats);
+    group.target = (!is_there).then_some(replicas);
 }
 
-/// Number of nodes in the group's target that have no seat yet.
+/// Number of nodes in the group's target that have no replica yet.
 pub fn received(group: &MapGroup) -> u32 {
     let Some(target) = &group.target else { return 0 };
     let missing = target.replicas.iter().filter(|node| group.replica_on(node).is_none()).count();
@@ -420,8 +421,8 @@ fn check(map: &ClusterMap, wanted: &Apply) -> Result<(), MetaError> {
 
 fn check_places(
     map: &ClusterMap,
-    meta: &Seats,
-    partitions: &[Seats],
+    meta: &ReplicaSet,
+    partitions: &[ReplicaSet],
     is_member: impl Fn(&NodeId) -> bool,
 ) -> Result<(), MetaError> {
     if partitions.len() != map.groups.len() {
@@ -430,12 +431,14 @@ fn check_places(
             _ => MetaError::PartitionsOutdated,
         });
     }
-    let is_sound = |seats: &Seats| {
-        let is_distinct = seats.replicas.windows(2).all(|pair| pair[0] < pair[1]);
-        is_distinct && seats.replicas.contains(&seats.leader) && seats.replicas.iter().all(&is_member)
+    let is_sound = |replica_set: &ReplicaSet| {
+        let is_distinct = replica_set.replicas.windows(2).all(|pair| pair[0] < pair[1]);
+        is_distinct
+            && replica_set.replicas.contains(&replica_set.leader)
+            && replica_set.replicas.iter().all(&is_member)
     };
     if !core::iter::once(meta).chain(partitions).all(is_sound) {
-        return Err(MetaError::InvalidSeats);
+        return Err(MetaError::InvalidReplicas);
     }
     Ok(())
 }

@@ -26,11 +26,12 @@ use super::zones::{self, ZoneLoss};
 use crate::config::{Config, Durability, Place};
 use crate::sort;
 use ringfort_ring::room::Sizes;
-use ringfort_ring::zones::zone_seats_max;
+use ringfort_ring::zones::zone_replicas_max;
 use ringfort_ring::{
-    Move, NodeId, NodeSpec, PartitionCount, PartitionId, PlaceError, Placement, Seats, minimum_moves, place,
+    Move, NodeId, NodeSpec, PartitionCount, PartitionId, PlaceError, Placement, ReplicaSet, minimum_moves,
+    place,
 };
-use ringfort_wire::map::{LeaderPreference, MapGroup, MapSeat, Moving};
+use ringfort_wire::map::{LeaderPreference, MapGroup, MapReplica, Moving};
 use ringfort_wire::meta::{self, Apply};
 use ringfort_wire::{ClusterMap, budget};
 use serde::Serialize;
@@ -136,10 +137,10 @@ impl Wanted {
 
     /// The map once these members have `placement`, and no node is drained. The meta group's own rules can then be asked.
     fn settled(&self, map: &ClusterMap, placement: &Placement) -> ClusterMap {
-        let group = |placed: &Seats| {
-            let seats = placed.replicas.iter().zip(1..);
-            let seats = seats.map(|(node, replica)| MapSeat { node: node.clone(), replica });
-            MapGroup::new(seats.collect(), placed.leader.clone())
+        let group = |placed: &ReplicaSet| {
+            let replicas = placed.replicas.iter().zip(1..);
+            let replicas = replicas.map(|(node, replica)| MapReplica { node: node.clone(), id: replica });
+            MapGroup::new(replicas.collect(), placed.leader.clone())
         };
         let mut map = ClusterMap { groups: placement.partitions.iter().map(group).collect(), ..map.clone() };
         set_members(&mut map, &self.members(), self.replicas);
@@ -165,7 +166,7 @@ impl ObservedCluster {
     pub fn empty(map: &ClusterMap) -> Self {
         let group = |group: &MapGroup| ObservedGroup {
             leader: Some(group.wanted_leader().clone()),
-            live: group.seats.iter().map(|seat| seat.node.clone()).collect(),
+            live: group.replicas.iter().map(|replica| replica.node.clone()).collect(),
             ..ObservedGroup::default()
         };
         let up = ObservedNode { is_up: true, ..ObservedNode::default() };
@@ -288,7 +289,7 @@ pub struct Plan {
     pub placement: Placement,
     /// The resulting placement of the meta group.
     #[serde(skip)]
-    pub meta: Seats,
+    pub meta: ReplicaSet,
 }
 
 /// One replica of the meta group that changes node.
@@ -351,7 +352,7 @@ pub fn plan_change(
     let sizes = Sizes { nodes: &specs, rooms: &rooms, partitions: &bytes };
     let has_same_nodes =
         weights(&Wanted::of_map(map)) == weights(wanted) && !super::split::needs_placement(map);
-    let is_same_replicas = |(a, b): (&Seats, &Seats)| a.replicas == b.replicas;
+    let is_same_replicas = |(a, b): (&ReplicaSet, &ReplicaSet)| a.replicas == b.replicas;
     let has_same_replicas = now.partitions.iter().zip(&next.partitions).all(is_same_replicas);
     // Equal counts would fill a node, so the present ones may be the work of the meta group, which has relieved it.
     let is_relieved = sizes.fit(&mut next, &now)
@@ -364,7 +365,7 @@ pub fn plan_change(
         sizes.fit(&mut next, &now);
     }
     let meta_now = aim_of(&map.meta);
-    let meta = meta_seats(Some(&meta_now), &specs, wanted.replicas);
+    let meta = meta_replicas(Some(&meta_now), &specs, wanted.replicas);
     let mut refusals = check::majorities(map, observed, &next, &meta);
     refusals.extend(check::drained(map, &next, &meta));
     let mut memory = MemoryPlan::new(map, &after, observed);
@@ -392,7 +393,7 @@ pub fn plan_change(
         .cloned()
         .map(|(partition, from, to)| LeaderChange { partition, from, to })
         .collect();
-    let of_meta = |seats: &Seats| Placement { partitions: vec![seats.clone()] };
+    let of_meta = |replicas: &ReplicaSet| Placement { partitions: vec![replicas.clone()] };
     let meta_moves = ringfort_ring::plan(&of_meta(&meta_now), &of_meta(&meta)).moves;
     let nodes = cost::nodes(map, wanted, observed, (&now, &next), &moved.moves);
     let dangers = zones::dangers(&wanted.specs(), &next.partitions, Some(&meta));
@@ -431,8 +432,8 @@ fn weights(wanted: &Wanted) -> Vec<(&NodeId, u32)> {
 ///
 /// It stays at 3 if only that survives the loss of any zone, unless the partitions have five `replicas` too. It prefers nodes
 /// with a non-zero weight, then distinct zones, then nodes that already have a replica, then low ids. `nodes` must not be empty.
-pub(crate) fn meta_seats(now: Option<&Seats>, nodes: &[NodeSpec], replicas: u16) -> Seats {
-    let survives = |size| zone_seats_max(nodes, size).is_some();
+pub(crate) fn meta_replicas(now: Option<&ReplicaSet>, nodes: &[NodeSpec], replicas: u16) -> ReplicaSet {
+    let survives = |size| zone_replicas_max(nodes, size).is_some();
     let size = match nodes.len() {
         0..3 => 1,
         3..5 => 3,
@@ -454,7 +455,7 @@ pub(crate) fn meta_seats(now: Option<&Seats>, nodes: &[NodeSpec], replicas: u16)
     sort::by(&mut replicas, Ord::cmp);
     let leader = now.map(|now| &now.leader).filter(|leader| replicas.contains(leader));
     let leader = leader.or_else(|| replicas.first()).cloned().unwrap_or(NodeId(String::new()));
-    Seats { replicas, leader }
+    ReplicaSet { replicas, leader }
 }
 
 /// Lists the differences between two memberships: cluster settings first, then node by node.

@@ -5,8 +5,8 @@
 //! and are quarantined for good. The map decides what happens next:
 //!
 //! ```text
-//! a minority is suspect:  the other replicas have a leader, which sees the suspects in the map and sends Reseat;
-//!                         each seat goes to a new replica, seeded as after a lost folder (see `replace`)
+//! a minority is suspect:  the other replicas have a leader, which sees the suspects in the map and sends ReplaceReplicas;
+//!                         each place goes to a new replica, seeded as after a lost folder (see `replace`)
 //! too many are suspect:   the leaderless replicas are quarantined too, although their logs are intact; once all
 //!                         have reported where their logs end (or a majority, after a minute), the one with the
 //!                         most up-to-date log becomes the recovery source; its node snapshots all that it has,
@@ -22,7 +22,7 @@ use crate::sort;
 use ringfort_resp::Rules;
 use ringfort_ring::NodeId;
 use ringfort_wire::map::succession::is_stopped;
-use ringfort_wire::map::{MapGroup, MapQuarantine, MapRecovery, MapSeat};
+use ringfort_wire::map::{MapGroup, MapQuarantine, MapRecovery, MapReplica};
 use ringfort_wire::meta::MetaError;
 use ringfort_wire::{ClusterMap, GroupId, QuarantineReport};
 use std::collections::BTreeSet;
@@ -67,7 +67,7 @@ pub fn record_quarantined(map: &mut ClusterMap, reports: &[QuarantineReport], at
 /// Restarts a group that cannot go on, if all its replicas have reported where their logs end.
 pub(super) fn restart_if_reported(group: &mut MapGroup, rules: Rules, next_replica: &mut u64, at_ms: u64) {
     // Wait for all replicas: one that has not reported may have the most up-to-date log.
-    let is_whole = group.counted().all(|seat| group.quarantined(seat.replica).is_some());
+    let is_whole = group.counted().all(|replica| group.quarantined(replica.id).is_some());
     if is_whole && (is_stopped(group) || lacks_majority(group, rules)) {
         start_next_incarnation(group, next_replica, at_ms);
     }
@@ -82,23 +82,23 @@ pub fn lacks_majority(group: &MapGroup, rules: Rules) -> bool {
 
 fn old_voters_lack_majority(group: &MapGroup) -> bool {
     // A growing group promotes its new replicas one by one, so a suspect among them may vote although the others do not.
-    let may_vote = |seat: &&MapSeat| {
-        !group.is_unproven(seat.replica) || group.leaving.is_empty() && is_suspect(group, seat)
+    let may_vote = |replica: &&MapReplica| {
+        !group.is_unproven(replica.id) || group.leaving.is_empty() && is_suspect(group, replica)
     };
-    let voters = || group.seats.iter().filter(may_vote).chain(&group.leaving);
-    let is_healthy = |seat: &&MapSeat| !is_suspect(group, seat) && !group.lost.contains(&seat.replica);
+    let voters = || group.replicas.iter().filter(may_vote).chain(&group.leaving);
+    let is_healthy = |replica: &&MapReplica| !is_suspect(group, replica) && !group.lost.contains(&replica.id);
     // Count nodes: a replica that was replaced twice leaves two ids, of which at most one votes.
-    let all: BTreeSet<_> = voters().map(|seat| &seat.node).collect();
-    let healthy: BTreeSet<_> = voters().filter(is_healthy).map(|seat| &seat.node).collect();
+    let all: BTreeSet<_> = voters().map(|replica| &replica.node).collect();
+    let healthy: BTreeSet<_> = voters().filter(is_healthy).map(|replica| &replica.node).collect();
     group.asides.iter().any(|aside| aside.is_suspect) && healthy.len() * 2 <= all.len()
 }
 
-fn is_suspect(group: &MapGroup, seat: &MapSeat) -> bool {
-    group.quarantined(seat.replica).is_some_and(|aside| aside.is_suspect)
+fn is_suspect(group: &MapGroup, replica: &MapReplica) -> bool {
+    group.quarantined(replica.id).is_some_and(|aside| aside.is_suspect)
 }
 
-/// Gives the seats of quarantined replicas to new replicas, in groups that still have a leader.
-pub fn reseat(map: &mut ClusterMap, replicas: &[(u16, u64)]) {
+/// Gives the places of quarantined replicas to new replicas, in groups that still have a leader.
+pub fn replace_replicas(map: &mut ClusterMap, replicas: &[(u16, u64)]) {
     for (id, replica) in replicas {
         let Some(partition) = GroupId(*id).partition() else { continue };
         let Some(group) = map.groups.get_mut(usize::from(partition.0)) else { continue };
@@ -106,12 +106,13 @@ pub fn reseat(map: &mut ClusterMap, replicas: &[(u16, u64)]) {
         if is_stopped(group) {
             continue;
         }
-        let seat = group.seats.iter().find(|seat| seat.replica == *replica);
-        let Some(node) = seat.filter(|_| group.quarantined(*replica).is_some()).map(|seat| seat.node.clone())
+        let mapped = group.replicas.iter().find(|mapped| mapped.id == *replica);
+        let Some(node) =
+            mapped.filter(|_| group.quarantined(*replica).is_some()).map(|mapped| mapped.node.clone())
         else {
             continue;
         };
-        map.next_replica += u64::from(group.reseat(&node, map.next_replica));
+        map.next_replica += u64::from(group.replace_replica(&node, map.next_replica));
         map.epoch += 1;
     }
 }
@@ -121,7 +122,7 @@ pub fn reseat(map: &mut ClusterMap, replicas: &[(u16, u64)]) {
 /// A majority must have reported, and the replicas not known to be suspect must be too few to form a majority. It is
 /// never the case while a replica is being replaced, because the set of voters is then uncertain.
 fn has_majority_reported(group: &MapGroup) -> bool {
-    let all = group.seats.len();
+    let all = group.replicas.len();
     let suspects = group.asides.iter().filter(|aside| aside.is_suspect).count();
     group.leaving.is_empty() && (all - suspects.min(all)) * 2 <= all && group.asides.len() * 2 > all
 }
@@ -130,10 +131,11 @@ fn has_majority_reported(group: &MapGroup) -> bool {
 /// one could restart a group whose other two voters still commit writes.
 pub fn can_restart_without_the_rest(group: &MapGroup) -> bool {
     // In the worst case, exactly those new replicas vote that are not suspect.
-    let voters =
-        || group.seats.iter().filter(|seat| !group.is_unproven(seat.replica) || !is_suspect(group, seat));
+    let voters = || {
+        group.replicas.iter().filter(|replica| !group.is_unproven(replica.id) || !is_suspect(group, replica))
+    };
     has_majority_reported(group)
-        && voters().filter(|seat| is_suspect(group, seat)).count() * 2 >= voters().count()
+        && voters().filter(|replica| is_suspect(group, replica)).count() * 2 >= voters().count()
 }
 
 /// Restarts a group without waiting for all replicas, because a majority has reported or an operator accepts data loss.
@@ -240,37 +242,39 @@ pub(super) fn tell_imports(map: &mut ClusterMap) {
 }
 
 /// Restarts a partition on the nodes that have reported, and marks the others as down, so that a repair adds the missing
-/// replicas elsewhere. A seat on a lost node would keep the group unsettled, and so on one copy, for ever.
+/// replicas elsewhere. A place on a lost node would keep the group unsettled, and so on one copy, for ever.
 fn restart_on_survivors(map: &mut ClusterMap, partition: usize, at_ms: u64) {
     let group = &mut map.groups[partition];
     let aim = moves::aim_of(group);
-    let lost: BTreeSet<NodeId> = unreported(group).map(|seat| seat.node.clone()).collect();
+    let lost: BTreeSet<NodeId> = unreported(group).map(|replica| replica.node.clone()).collect();
     start_next_incarnation(group, &mut map.next_replica, at_ms);
-    let seats = group.seats.iter().filter(|seat| !lost.contains(&seat.node)).cloned().collect();
-    keep_only(group, seats);
+    let replicas = group.replicas.iter().filter(|replica| !lost.contains(&replica.node)).cloned().collect();
+    keep_only(group, replicas);
     map.nodes.iter_mut().filter(|node| lost.contains(&node.id)).for_each(|node| node.is_down = true);
     moves::repair_partition(map, partition, aim, at_ms);
 }
 
-/// Makes `seats`, which are in order of their nodes, the only replicas of a group that does not run.
-pub(super) fn keep_only(group: &mut MapGroup, seats: Vec<MapSeat>) {
-    if let Some(first) = seats.first().filter(|_| seats.iter().all(|seat| seat.node != group.leader)) {
+/// Makes `replicas`, which are in order of their nodes, the only replicas of a group that does not run.
+pub(super) fn keep_only(group: &mut MapGroup, replicas: Vec<MapReplica>) {
+    if let Some(first) =
+        replicas.first().filter(|_| replicas.iter().all(|replica| replica.node != group.leader))
+    {
         group.leader = first.node.clone();
     }
     group.deputy = None;
-    group.set_seats(seats);
+    group.set_replicas(replicas);
     group.leaving.clear();
     group.lost.clear();
     // Restarting from a lost node's report would leave the group without a founder.
-    group.asides.retain(|report| group.seats.iter().any(|seat| seat.replica == report.replica));
+    group.asides.retain(|report| group.replicas.iter().any(|replica| replica.id == report.replica));
 }
 
-/// Chooses the recovery source, and gives every seat a new replica id in the next incarnation.
+/// Chooses the recovery source, and gives every place a new replica id in the next incarnation.
 fn start_next_incarnation(group: &mut MapGroup, next_replica: &mut u64, at_ms: u64) {
     let best = group.asides.iter().max_by_key(|aside| (aside.term, aside.index, !aside.is_suspect));
     // The only survivor may be a new replica that has received nothing. The operator must learn that the data is gone.
     let best = best.filter(|best| best.index != 0 || !is_stopped(group));
-    let from = best.and_then(|best| group.counted().find(|seat| seat.replica == best.replica)).cloned();
+    let from = best.and_then(|best| group.counted().find(|mapped| mapped.id == best.replica)).cloned();
     let suspects = group.asides.iter().filter(|aside| aside.is_suspect).count();
     let recovery = MapRecovery {
         at_ms,
@@ -281,21 +285,21 @@ fn start_next_incarnation(group: &mut MapGroup, next_replica: &mut u64, at_ms: u
         is_awaited: true,
         from,
     };
-    let seats = group.seats.iter().map(|seat| {
+    let assigned = group.replicas.iter().map(|mapped| {
         let replica = *next_replica;
         *next_replica += 1;
-        MapSeat { node: seat.node.clone(), replica }
+        MapReplica { node: mapped.node.clone(), id: replica }
     });
-    let mut seats: Vec<MapSeat> = seats.collect();
-    // The recovery source may be on a node that was giving up its seat. That node needs a seat to found the group.
+    let mut assigned: Vec<MapReplica> = assigned.collect();
+    // The recovery source may be on a node that was giving up its replica. That node needs a replica to found the group.
     if let Some(from) = &recovery.from
-        && !seats.iter().any(|seat| seat.node == from.node)
+        && !assigned.iter().any(|mapped| mapped.node == from.node)
     {
-        seats.push(MapSeat { node: from.node.clone(), replica: *next_replica });
+        assigned.push(MapReplica { node: from.node.clone(), id: *next_replica });
         *next_replica += 1;
-        sort::by(&mut seats, |a, b| a.node.cmp(&b.node));
+        sort::by(&mut assigned, |a, b| a.node.cmp(&b.node));
     }
-    group.refound(seats, recovery);
+    group.refound(assigned, recovery);
 }
 
 /// Records that the group's current incarnation has started. Returns whether the map changed.
@@ -304,8 +308,8 @@ pub(crate) fn mark_started(group: &mut MapGroup) -> bool {
 }
 
 /// Returns the replicas of a group that have not yet reported where their logs end.
-pub fn unreported(group: &MapGroup) -> impl Iterator<Item = &MapSeat> {
-    group.counted().filter(|seat| group.quarantined(seat.replica).is_none())
+pub fn unreported(group: &MapGroup) -> impl Iterator<Item = &MapReplica> {
+    group.counted().filter(|replica| group.quarantined(replica.id).is_none())
 }
 
 /// Builds a quarantined replica's report from the term and index of its last log entry.
@@ -319,25 +323,25 @@ mod tests {
     use crate::samples::sample_map;
     use ringfort_wire::map::MapChange;
 
-    /// Partition 2 of the sample has three seats.
+    /// Partition 2 of the sample has three replicas.
     const GROUP: u16 = 3;
 
     fn group(map: &ClusterMap) -> &MapGroup {
         &map.groups[2]
     }
 
-    fn quarantine(map: &mut ClusterMap, seat: usize, is_suspect: bool, end: (u64, u64)) {
-        let MapGroup { incarnation, seats, .. } = group(map);
+    fn quarantine(map: &mut ClusterMap, replica: usize, is_suspect: bool, end: (u64, u64)) {
+        let MapGroup { incarnation, replicas, .. } = group(map);
         let reports = QuarantineReport {
             group: GROUP,
             incarnation: *incarnation,
-            aside: quarantine_report(seats[seat].replica, is_suspect, end),
+            aside: quarantine_report(replicas[replica].id, is_suspect, end),
         };
         record_quarantined(map, &[reports], 77);
     }
 
     fn replicas(map: &ClusterMap) -> Vec<u64> {
-        group(map).seats.iter().map(|seat| seat.replica).collect()
+        group(map).replicas.iter().map(|replica| replica.id).collect()
     }
 
     #[test]
@@ -351,14 +355,14 @@ mod tests {
         quarantine(&mut map, 1, true, (3, 9));
         assert_eq!(map, once, "said again");
         let old = replicas(&map)[1];
-        reseat(&mut map, &[(GROUP, replicas(&before)[0]), (0, 1), (9999, 1)]);
-        assert_eq!(map, once, "who takes part keeps its seat");
-        reseat(&mut map, &[(GROUP, old)]);
+        replace_replicas(&mut map, &[(GROUP, replicas(&before)[0]), (0, 1), (9999, 1)]);
+        assert_eq!(map, once, "who takes part keeps its place");
+        replace_replicas(&mut map, &[(GROUP, old)]);
         assert_eq!(replicas(&map)[1], before.next_replica);
-        assert_eq!(group(&map).leaving[0].replica, old);
+        assert_eq!(group(&map).leaving[0].id, old);
         assert!(group(&map).asides.is_empty() && group(&map).incarnation == 1);
         let done = map.clone();
-        reseat(&mut map, &[(GROUP, old)]);
+        replace_replicas(&mut map, &[(GROUP, old)]);
         quarantine(&mut map, 1, true, (3, 9));
         map.groups[2].asides.clear();
         map.epoch = done.epoch;
@@ -376,15 +380,13 @@ mod tests {
         let after = group(&map);
         assert_eq!((after.incarnation, map.next_replica), (2, before.next_replica + 3));
         let recovery = after.recovery.as_ref().unwrap();
-        assert_eq!(recovery.from.as_ref(), Some(&group(&before).seats[2]));
+        assert_eq!(recovery.from.as_ref(), Some(&group(&before).replicas[2]));
         assert_eq!((recovery.heard, recovery.suspects, recovery.replicas, recovery.at_ms), (3, 2, 3, 77));
-        assert_eq!(after.founders(), [after.seats[2].replica]);
-        assert!(after.seats.iter().all(|seat| seat.replica >= before.next_replica));
+        assert_eq!(after.founders(), [after.replicas[2].id]);
+        assert!(after.replicas.iter().all(|replica| replica.id >= before.next_replica));
         assert!(after.asides.is_empty() && after.leaving.is_empty());
-        assert!(after.is_recovered_from(group(&before).seats[2].replica, 1));
-        assert!(
-            !after.is_recovered_from(group(&before).seats[2].replica, 2) && !after.is_recovered_from(1, 1)
-        );
+        assert!(after.is_recovered_from(group(&before).replicas[2].id, 1));
+        assert!(!after.is_recovered_from(group(&before).replicas[2].id, 2) && !after.is_recovered_from(1, 1));
         let done = map.clone();
         let late = QuarantineReport {
             group: GROUP,
@@ -417,9 +419,9 @@ mod tests {
     #[test]
     fn a_replica_that_takes_the_place_of_a_lost_one_does_not_count_as_a_voter() {
         let mut map = sample_map();
-        let node = group(&map).seats[0].node.clone();
+        let node = group(&map).replicas[0].node.clone();
         let fresh = map.next_replica;
-        map.groups[2].reseat(&node, fresh);
+        map.groups[2].replace_replica(&node, fresh);
         map.next_replica += 1;
         assert!(!group(&map).lacks_majority(), "nobody is suspect");
         quarantine(&mut map, 1, true, (3, 9));
@@ -434,12 +436,12 @@ mod tests {
         assert_eq!(group(&map).incarnation, 2);
     }
 
-    /// A map in which partition 2 has just been given a fourth and a fifth seat.
+    /// A map in which partition 2 has just been given a fourth and a fifth replica.
     fn growing_to_five() -> ClusterMap {
         let mut map = sample_map();
-        let new = (4..=5).map(|n| MapSeat { node: NodeId(format!("n{n}")), replica: 1000 + n });
-        let seats = group(&map).seats.iter().cloned().chain(new).collect();
-        map.groups[2].set_seats(seats);
+        let new = (4..=5).map(|n| MapReplica { node: NodeId(format!("n{n}")), id: 1000 + n });
+        let replicas = group(&map).replicas.iter().cloned().chain(new).collect();
+        map.groups[2].set_replicas(replicas);
         map
     }
 
@@ -447,7 +449,7 @@ mod tests {
     fn five_voters_go_on_with_two_suspects_and_restart_with_three() {
         let mut map = growing_to_five();
         map.groups[2].joining.clear();
-        (0..2).for_each(|seat| quarantine(&mut map, seat, true, (3, 9)));
+        (0..2).for_each(|replica| quarantine(&mut map, replica, true, (3, 9)));
         assert!(!lacks_majority(group(&map), Rules::at(7)));
         quarantine(&mut map, 4, true, (3, 8));
         assert!(lacks_majority(group(&map), Rules::at(7)) && can_restart_without_the_rest(group(&map)));
@@ -460,14 +462,14 @@ mod tests {
         assert!(!lacks_majority(group(&map), Rules::at(7)));
         quarantine(&mut map, 1, true, (3, 9));
         assert!(!lacks_majority(group(&map), Rules::at(6)), "as the released version decides");
-        (2..5).for_each(|seat| quarantine(&mut map, seat, false, (3, 8)));
+        (2..5).for_each(|replica| quarantine(&mut map, replica, false, (3, 8)));
         assert_eq!(group(&map).incarnation, 2);
     }
 
     #[test]
     fn new_replicas_do_not_restart_a_group_whose_old_voters_may_still_work() {
         let mut map = growing_to_five();
-        [0, 3, 4].into_iter().for_each(|seat| quarantine(&mut map, seat, true, (3, 9)));
+        [0, 3, 4].into_iter().for_each(|replica| quarantine(&mut map, replica, true, (3, 9)));
         assert!(!can_restart_without_the_rest(group(&map)));
         quarantine(&mut map, 1, true, (3, 9));
         assert!(can_restart_without_the_rest(group(&map)));
@@ -495,9 +497,9 @@ mod tests {
 
     #[test]
     fn only_a_partition_without_any_report_restarts_empty_on_a_running_node() {
-        for (seats, has_report) in [(1, false), (2, false), (2, true)] {
+        for (assigned, has_report) in [(1, false), (2, false), (2, true)] {
             let mut map = sample_map();
-            map.groups[2].seats.truncate(seats);
+            map.groups[2].replicas.truncate(assigned);
             let running = BTreeSet::from([map.nodes[2].id.clone()]);
             for at_ms in [1_000, 15_999] {
                 recover_among(&mut map, GROUP, 1, &running, at_ms).unwrap();
@@ -511,7 +513,7 @@ mod tests {
             assert_eq!(group(&map).nodes(), [founder].into());
             assert_eq!(group(&map).founders(), replicas(&map));
             let aim = moves::aim_of(group(&map)).replicas;
-            assert!(aim.len() == seats && aim.contains(founder) && map.nodes[0].is_down);
+            assert!(aim.len() == assigned && aim.contains(founder) && map.nodes[0].is_down);
             assert!(recover_among(&mut map, GROUP, 1, &running, 99_000).is_err(), "it restarts once");
         }
     }
@@ -519,7 +521,7 @@ mod tests {
     #[test]
     fn a_single_replica_recovers_from_its_own_log() {
         let mut map = sample_map();
-        map.groups[2].seats.truncate(1);
+        map.groups[2].replicas.truncate(1);
         let old = replicas(&map)[0];
         quarantine(&mut map, 0, true, (3, 9));
         assert!(group(&map).is_recovered_from(old, 1));
@@ -543,8 +545,8 @@ mod tests {
         // With no replica left, the group restarts empty, in whichever folder its node has by then.
         let mut map = sample_map();
         map.groups.truncate(3);
-        map.groups[2].seats.truncate(1);
-        let node = group(&map).seats[0].node.clone();
+        map.groups[2].replicas.truncate(1);
+        let node = group(&map).replicas[0].node.clone();
         recover(&mut map, GROUP, 1, true, 1_000).unwrap();
         recover(&mut map, GROUP, 1, true, 16_000).unwrap();
         assert_eq!(group(&map).recovery.as_ref().unwrap().from, None);

@@ -8,27 +8,27 @@
 //!                                    must answer there, so no process can be
 //!                                    serving the old one
 //!                                    commits the new store id and a new replica
-//!                                    id for each of the node's seats; the old
+//!                                    id for each of the node's places; the old
 //!                                    replicas are marked as leaving  -- map -->     its leader swaps them: `shard::membership`
 //! stores the map, starts with         <-------------- Left ---------------          the old replica has been removed
 //! empty replicas                     forgets the old replica ids
 //! ```
 //!
-//! A newly added member joins in the same way. Its old store id is 0, and it has no seats yet.
+//! A newly added member joins in the same way. Its old store id is 0, and it has no places yet.
 //!
 //! A replica id is never reused, so the new replicas cannot contradict a vote or acknowledgement of the old ones.
 //! Safety therefore does not depend on the old folder really being gone. The probe only keeps a copy of a node from
-//! taking the seats of one that is working.
+//! taking the places of one that is working.
 
 use super::recover;
 use ringfort_ring::NodeId;
 use ringfort_wire::map::succession::is_stopped;
-use ringfort_wire::map::{MapGroup, MapSeat};
+use ringfort_wire::map::{MapGroup, MapReplica};
 use ringfort_wire::meta::MetaError;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeSet;
 
-/// Records that `node` has the data folder `new_store` in place of `old_store`, and gives all its seats to new
+/// Records that `node` has the data folder `new_store` in place of `old_store`, and gives all its places to new
 /// replicas.
 ///
 /// # Errors
@@ -61,7 +61,7 @@ pub fn replace(
     }
     for group in core::iter::once(&mut map.meta).chain(&mut map.groups) {
         let awaits = begins_empty_on(group, node);
-        if group.reseat(node, map.next_replica) {
+        if group.replace_replica(node, map.next_replica) {
             if awaits {
                 group.found_by(map.next_replica);
             }
@@ -79,20 +79,22 @@ pub fn replace(
 /// The map does not show how far a group's configuration change has got, so the majority must hold among both the old
 /// and the new voters. Joining replicas may not vote yet and are not counted, so losing one costs no vote.
 pub fn can_lose(map: &ClusterMap, node: &NodeId) -> bool {
-    let concerned = map.all_groups().filter(|(_, g)| g.peers().any(|seat| seat.node == *node));
+    let concerned = map.all_groups().filter(|(_, g)| g.peers().any(|replica| replica.node == *node));
     let concerned = concerned.filter(|(id, g)| *id == GroupId::META || !super::lost::can_restart(map, g));
     let is_exempt = |group: &MapGroup| {
         begins_empty_on(group, node)
             || map.rules().recovers_without_lost_nodes() && restarted_without(group, node)
     };
     concerned.filter(|(_, g)| !is_exempt(g)).all(|(_, g)| {
-        let proven = || g.seats.iter().filter(|seat| !g.is_unproven(seat.replica)).map(|seat| &seat.node);
-        let is_left = |seat: &&MapSeat| !g.lost.contains(&seat.replica);
-        let before: BTreeSet<&NodeId> = proven().chain(g.leaving.iter().map(|seat| &seat.node)).collect();
+        let proven =
+            || g.replicas.iter().filter(|replica| !g.is_unproven(replica.id)).map(|replica| &replica.node);
+        let is_left = |replica: &&MapReplica| !g.lost.contains(&replica.id);
+        let before: BTreeSet<&NodeId> =
+            proven().chain(g.leaving.iter().map(|replica| &replica.node)).collect();
         let left: BTreeSet<&NodeId> =
-            proven().chain(g.leaving.iter().filter(is_left).map(|seat| &seat.node)).collect();
+            proven().chain(g.leaving.iter().filter(is_left).map(|replica| &replica.node)).collect();
         let has_before = left.iter().filter(|other| **other != node).count() * 2 > before.len();
-        let has_after = proven().filter(|other| *other != node).count() * 2 > g.seats.len();
+        let has_after = proven().filter(|other| *other != node).count() * 2 > g.replicas.len();
         has_before && (has_after || g.replica_on(node).is_none())
     })
 }
@@ -113,7 +115,7 @@ fn begins_empty_on(group: &MapGroup, node: &NodeId) -> bool {
 
 /// Forgets the replicas that their groups have removed. `gone` lists their ids by group id.
 ///
-/// A replica that got its seat back after it was removed is replaced by a new one. Any report, even with an empty list,
+/// A replica that got its place back after it was removed is replaced by a new one. Any report, even with an empty list,
 /// also confirms that the group's current incarnation has started, unless its founder [began empty](super::moves::arrived).
 pub fn left(map: &mut ClusterMap, gone: &[(u16, Vec<u64>)]) {
     let rules = map.rules();
@@ -130,7 +132,7 @@ pub fn left(map: &mut ClusterMap, gone: &[(u16, Vec<u64>)]) {
         if rules.ignores_late_arrivals() {
             let is_proven = |id: &u64| replicas.contains(id) && !group.is_unproven(*id);
             let wrongly_proven: Vec<u64> =
-                group.seats.iter().map(|seat| seat.replica).filter(is_proven).collect();
+                group.replicas.iter().map(|replica| replica.id).filter(is_proven).collect();
             group.returned.extend(wrongly_proven);
         }
         is_changed |= group.forget(replicas, &mut map.next_replica);
@@ -151,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn every_seat_of_the_node_gets_a_fresh_replica() {
+    fn every_replica_of_the_node_gets_a_fresh_id() {
         let before = sample_map();
         let mut map = before.clone();
         let n2 = NodeId("n2".into());
@@ -161,13 +163,10 @@ mod tests {
         let mut fresh = BTreeSet::new();
         for ((_, was), (_, is)) in before.all_groups().zip(map.all_groups()) {
             assert_eq!(is.founders(), was.founders(), "how the group began does not change");
-            assert_eq!(
-                is.leaving.iter().map(|s| s.replica).collect::<Vec<_>>(),
-                [was.replica_on(&n2).unwrap()]
-            );
+            assert_eq!(is.leaving.iter().map(|s| s.id).collect::<Vec<_>>(), [was.replica_on(&n2).unwrap()]);
             let new = is.replica_on(&n2).unwrap();
             assert!(new >= before.next_replica && fresh.insert(new));
-            assert_eq!(is.seats.len(), was.seats.len());
+            assert_eq!(is.replicas.len(), was.replicas.len());
         }
         assert!(fresh.iter().all(|&id| id < map.next_replica));
         let again = map.clone();
@@ -187,7 +186,7 @@ mod tests {
         let n2 = NodeId("n2".into());
         let old = map.node(&n2).unwrap().store_id;
         replace(&mut map, &n2, &hex(old), &hex(99)).unwrap();
-        let gone = vec![(0, vec![map.meta.leaving[0].replica]), (3, vec![map.groups[2].leaving[0].replica])];
+        let gone = vec![(0, vec![map.meta.leaving[0].id]), (3, vec![map.groups[2].leaving[0].id])];
         let epoch = map.epoch;
         left(&mut map, &gone);
         assert!(map.meta.leaving.is_empty() && map.groups[2].leaving.is_empty());
@@ -198,14 +197,14 @@ mod tests {
         let before = map.clone();
         left(&mut map, &[(4, vec![joining]), (9999, vec![1])]);
         assert_eq!(map, before, "it has not come yet");
-        let seated = map.groups[3].seats[0].replica;
-        let mut seats = map.groups[3].seats.clone();
-        seats.remove(0);
-        map.groups[3].set_seats(seats);
-        map.groups[3].set_seats(before.groups[3].seats.clone());
-        assert_eq!(map.groups[3].returned, [seated]);
-        left(&mut map, &[(4, vec![seated])]);
-        let fresh = map.groups[3].seats[0].replica;
+        let placed = map.groups[3].replicas[0].id;
+        let mut replicas = map.groups[3].replicas.clone();
+        replicas.remove(0);
+        map.groups[3].set_replicas(replicas);
+        map.groups[3].set_replicas(before.groups[3].replicas.clone());
+        assert_eq!(map.groups[3].returned, [placed]);
+        left(&mut map, &[(4, vec![placed])]);
+        let fresh = map.groups[3].replicas[0].id;
         assert_eq!((fresh, map.next_replica), (before.next_replica, before.next_replica + 1));
         assert!(map.groups[3].joining.contains(&fresh), "whose replica has left gets a new one");
     }
@@ -213,7 +212,7 @@ mod tests {
     #[test]
     fn a_quarantined_replica_that_has_left_is_not_waited_for() {
         let (mut map, _) = moving();
-        let leaving = map.groups[0].leaving[0].replica;
+        let leaving = map.groups[0].leaving[0].id;
         let said = QuarantineReport {
             group: 1,
             incarnation: 1,
@@ -230,17 +229,17 @@ mod tests {
         let mut map = sample_map();
         let n4 = MapNode { id: NodeId("n4".into()), store_id: 44, ..map.nodes[0].clone() };
         map.nodes.push(n4.clone());
-        let mut seats = map.groups[0].seats.clone();
-        seats[0] = MapSeat { node: n4.id.clone(), replica: map.next_replica };
+        let mut replicas = map.groups[0].replicas.clone();
+        replicas[0] = MapReplica { node: n4.id.clone(), id: map.next_replica };
         map.next_replica += 1;
-        map.groups[0].set_seats(seats);
+        map.groups[0].set_replicas(replicas);
         (map, n4.id)
     }
 
     #[test]
     fn the_loss_of_a_receiver_is_no_reason_to_refuse_its_new_folder() {
         let (mut map, receiver) = moving();
-        let voter = map.groups[0].seats[1].node.clone();
+        let voter = map.groups[0].replicas[1].node.clone();
         assert!(can_lose(&map, &receiver) && !can_lose(&map, &voter), "the receiver may not vote yet");
         let old = map.groups[0].replica_on(&receiver).unwrap();
         replace(&mut map, &receiver, &hex(44), &hex(45)).unwrap();
@@ -255,31 +254,31 @@ mod tests {
     fn what_leaves_votes_until_it_is_known_to_have_left() {
         // While a group shrinks from three replicas to one, it may still need two votes.
         let mut map = sample_map();
-        let seats = map.groups[0].seats.clone();
+        let replicas = map.groups[0].replicas.clone();
         map.groups.truncate(1);
-        map.meta.seats.clear();
-        map.groups[0].set_seats(seats[..1].to_vec());
-        assert!(!can_lose(&map, &seats[0].node) && can_lose(&map, &seats[1].node));
-        map.groups[0].lose(&seats[1].node);
-        assert!(!can_lose(&map, &seats[2].node), "then one of three would be left");
+        map.meta.replicas.clear();
+        map.groups[0].set_replicas(replicas[..1].to_vec());
+        assert!(!can_lose(&map, &replicas[0].node) && can_lose(&map, &replicas[1].node));
+        map.groups[0].lose(&replicas[1].node);
+        assert!(!can_lose(&map, &replicas[2].node), "then one of three would be left");
         map.groups[0].leaving.clear();
-        assert!(can_lose(&map, &seats[2].node), "it is nobody any more");
+        assert!(can_lose(&map, &replicas[2].node), "it is nobody any more");
         // While a group grows from one replica to three, it is unknown which of the new ones vote.
         let mut map = sample_map();
         map.groups.truncate(1);
-        map.meta.seats.clear();
-        map.groups[0] = MapGroup::new(seats[..1].to_vec(), seats[0].node.clone());
-        map.groups[0].set_seats(seats.clone());
-        assert!(seats.iter().all(|seat| !can_lose(&map, &seat.node)));
-        map.groups[0].joining.retain(|replica| *replica != seats[1].replica);
-        assert!(can_lose(&map, &seats[2].node) && !can_lose(&map, &seats[1].node));
+        map.meta.replicas.clear();
+        map.groups[0] = MapGroup::new(replicas[..1].to_vec(), replicas[0].node.clone());
+        map.groups[0].set_replicas(replicas.clone());
+        assert!(replicas.iter().all(|mapped| !can_lose(&map, &mapped.node)));
+        map.groups[0].joining.retain(|replica| *replica != replicas[1].id);
+        assert!(can_lose(&map, &replicas[2].node) && !can_lose(&map, &replicas[1].node));
     }
 
     #[test]
     fn a_group_without_another_majority_is_not_given_up() {
         let mut map = sample_map();
-        map.groups[5].seats.truncate(1);
-        let node = map.groups[5].seats[0].node.clone();
+        map.groups[5].replicas.truncate(1);
+        let node = map.groups[5].replicas[0].node.clone();
         let old = map.node(&node).unwrap().store_id;
         let before = map.clone();
         assert!(replace(&mut map, &node, &hex(old), &hex(99)).is_err());

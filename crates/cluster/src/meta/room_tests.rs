@@ -80,7 +80,7 @@ fn budgets_follow_the_bytes_up_to_the_memory_of_each_node() {
     let budgets = |map: &ClusterMap, large: u64, others: u64| {
         let sizes: Vec<_> = (0..16).map(|at| Some(if at == 0 { large } else { others } * MIB)).collect();
         let budgets = budget::of_members(map, &sizes);
-        (budgets[&map.groups[0].seats[0].node] / MIB, budgets.values().sum::<u64>() / 3 / MIB)
+        (budgets[&map.groups[0].replicas[0].node] / MIB, budgets.values().sum::<u64>() / 3 / MIB)
     };
     assert_eq!(budgets(&map, 35, 1).0, 100, "the node's memory, and not a quarter of the limit");
     for (large, others) in [(45, 5), (90, 2), (30, 8)] {
@@ -88,7 +88,7 @@ fn budgets_follow_the_bytes_up_to_the_memory_of_each_node() {
     }
     let mut sizes = vec![Some(8 * MIB); 16];
     sizes[0] = None;
-    let unknown = budget::of_node(&map, &map.groups[0].seats[0].node, &sizes);
+    let unknown = budget::of_node(&map, &map.groups[0].replicas[0].node, &sizes);
     assert!(unknown >= 3 * 8 * MIB, "a size that is unknown takes nothing from its nodes");
 }
 
@@ -112,9 +112,13 @@ fn a_node_that_is_nearly_full_gives_replicas_away_and_no_plan_brings_them_back()
     assert_eq!(relief(&map, &[MIB; 16]), None);
     while let Some((change, step)) = relief(&map, &[12 * MIB; 16]) {
         assert_eq!(step.from, Some(node(1)));
-        for (group, seats) in map.groups.iter_mut().zip(change.partitions) {
-            group.seats.iter_mut().zip(seats.replicas).for_each(|(seat, node)| seat.node = node);
-            group.leader = seats.leader;
+        for (group, replica_set) in map.groups.iter_mut().zip(change.partitions) {
+            group
+                .replicas
+                .iter_mut()
+                .zip(replica_set.replicas)
+                .for_each(|(replica, node)| replica.node = node);
+            group.leader = replica_set.leader;
         }
     }
     assert_eq!(map.groups.iter().filter(|group| group.replica_on(&node(1)).is_some()).count(), 7);
@@ -136,7 +140,7 @@ fn healing_keeps_the_zones_while_they_have_room() {
 #[test]
 fn the_meta_group_survives_a_zone_too() {
     let map = formed(&[("a", 0), ("a", 0), ("a", 0), ("b", 0), ("c", 0)]);
-    assert_eq!((zones::dangers_of(&map), map.meta.seats.len()), (Vec::new(), 3));
+    assert_eq!((zones::dangers_of(&map), map.meta.replicas.len()), (Vec::new(), 3));
     let two = zones::dangers_of(&formed(&[("a", 0), ("a", 0), ("b", 0)]));
     assert_eq!(
         two[0].sentence(),
@@ -150,7 +154,7 @@ fn a_small_node_lowers_no_limit_and_healing_does_not_overfill_it() {
     assert_eq!(limit_mib(&map), 320);
     let on_small = |bytes| {
         let healed = down_change(&map, &[node(1)].into(), &[bytes; 16]).unwrap().partitions;
-        healed.iter().filter(|seats| seats.replicas.contains(&node(4))).count()
+        healed.iter().filter(|replica_set| replica_set.replicas.contains(&node(4))).count()
     };
     // It has 12 replicas so far, and room for 14 of the larger ones.
     assert_eq!((on_small(MIB), on_small(20 * MIB / 14)), (16, 14));

@@ -4,7 +4,7 @@
 //! the ring place the children, as it does when a node goes down ([`super::down`]).
 //!
 //! # Invariants
-//! - While an attempt is open, no seat changes and no replica is quarantined. So the replicas that have reported their
+//! - While an attempt is open, no place changes and no replica is quarantined. So the replicas that have reported their
 //!   seals are all that the parents have.
 //! - Every member takes part in every split, and has deleted its parents before the next.
 //! - Repairs never wait for a split: they cancel an open attempt, and go on while members have parents.
@@ -14,7 +14,7 @@ use ringfort_resp::Rules;
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::split::{Parents, SplitAttempt, SplitStep, is_one_split, parent_of};
-use ringfort_wire::map::{MapGroup, MapSeat};
+use ringfort_wire::map::{MapGroup, MapReplica};
 use ringfort_wire::meta::MetaError;
 
 /// The highest first incarnation of children. A session id has room for 256, and the rest is left for recoveries.
@@ -129,12 +129,13 @@ pub(super) fn divide(map: &mut ClusterMap, attempt: SplitAttempt) {
     let groups = core::mem::take(&mut map.groups);
     for child in new.iter() {
         let parent = &groups[usize::from(parent_of(child, old, new).0)];
-        let seats = parent.seats.iter().zip(map.next_replica..);
-        let seats = seats.map(|(seat, replica)| MapSeat { node: seat.node.clone(), replica });
-        let mut group = MapGroup::new(seats.collect(), parent.leader.clone());
+        let replicas = parent.replicas.iter().zip(map.next_replica..);
+        let replicas =
+            replicas.map(|(mapped, replica)| MapReplica { node: mapped.node.clone(), id: replica });
+        let mut group = MapGroup::new(replicas.collect(), parent.leader.clone());
         group.incarnation = incarnation;
         group.deputy.clone_from(&parent.deputy);
-        map.next_replica += group.seats.len() as u64;
+        map.next_replica += group.replicas.len() as u64;
         map.groups.push(group);
     }
     map.change_leader_preference(|preference| {

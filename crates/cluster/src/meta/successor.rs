@@ -16,9 +16,9 @@
 use super::{moves, recover, split};
 use crate::sort;
 use ringfort_resp::{Rules, level};
-use ringfort_ring::{NodeId, Seats};
+use ringfort_ring::{NodeId, ReplicaSet};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::map::{MapGroup, MapRecovery, MapSeat, succession};
+use ringfort_wire::map::{MapGroup, MapRecovery, MapReplica, succession};
 use std::collections::BTreeSet;
 
 /// How far the epoch and the replica ids jump. The lost nodes may have committed maps that no survivor has seen, and a
@@ -50,17 +50,17 @@ pub fn first_map(
     // The founder compares the epoch with its own, to learn whether this map is based on an outdated one.
     map.epoch = old.epoch + JUMP;
     map.planned_epoch = map.epoch;
-    let placement: Vec<Seats> = old.all_groups().map(|(_, group)| moves::aim_of(group)).collect();
+    let placement: Vec<ReplicaSet> = old.all_groups().map(|(_, group)| moves::aim_of(group)).collect();
     restart_empty(&mut map.meta, founder, &mut map.next_replica, at_ms);
     let substitutes = survivors.iter().filter(|id| old.node(id).is_some()).cycle();
     for (group, substitute) in map.groups.iter_mut().zip(substitutes) {
-        let mut seats: Vec<MapSeat> = surviving_seats(group, survivors).cloned().collect();
-        sort::by(&mut seats, |a, b| a.node.cmp(&b.node));
-        if seats.is_empty() {
+        let mut replicas: Vec<MapReplica> = surviving_replicas(group, survivors).cloned().collect();
+        sort::by(&mut replicas, |a, b| a.node.cmp(&b.node));
+        if replicas.is_empty() {
             restart_empty(group, substitute, &mut map.next_replica, at_ms);
             continue;
         }
-        recover::keep_only(group, seats);
+        recover::keep_only(group, replicas);
         // An earlier acceptance has had its wait, which must start again for the survivors.
         group.loss_accepted_ms = None;
         // Stop a group that seems to have a majority too: this map may be older than the group's voters.
@@ -80,16 +80,16 @@ pub fn is_separate(old: &ClusterMap, new: &ClusterMap, survivors: &BTreeSet<Node
         && new.nodes.iter().all(|node| node.store_id == 0 || survivors.contains(&node.id))
         && new.all_groups().zip(old.all_groups()).all(|((_, group), (_, before))| {
             (succession::is_stopped(group) || group.incarnation > before.incarnation)
-                && group.peers().all(|seat| survivors.contains(&seat.node))
+                && group.peers().all(|replica| survivors.contains(&replica.node))
         })
 }
 
 /// The replicas of a group whose logs the survivors have.
-fn surviving_seats<'a>(
+fn surviving_replicas<'a>(
     group: &'a MapGroup,
     survivors: &'a BTreeSet<NodeId>,
-) -> impl Iterator<Item = &'a MapSeat> {
-    group.counted().filter(|seat| survivors.contains(&seat.node))
+) -> impl Iterator<Item = &'a MapReplica> {
+    group.counted().filter(|replica| survivors.contains(&replica.node))
 }
 
 /// Restarts a group with one new replica on `node`, which takes over no log.
@@ -99,11 +99,11 @@ pub(super) fn restart_empty(group: &mut MapGroup, node: &NodeId, next_replica: &
         from: None,
         heard: 0,
         suspects: 0,
-        replicas: group.seats.len() as u16,
+        replicas: group.replicas.len() as u16,
         is_loss_accepted: true,
         is_awaited: true,
     };
-    group.refound(vec![MapSeat { node: node.clone(), replica: *next_replica }], recovery);
+    group.refound(vec![MapReplica { node: node.clone(), id: *next_replica }], recovery);
     *next_replica += 1;
     group.leader = node.clone();
     group.deputy = None;
@@ -125,10 +125,10 @@ pub enum Remains {
 impl Remains {
     /// Counts the replicas of `group` on the surviving nodes.
     pub fn of(group: &MapGroup, survivors: &BTreeSet<NodeId>) -> Self {
-        let seats = || surviving_seats(group, survivors);
-        let voters = || seats().filter(|seat| !group.joining.contains(&seat.replica));
-        let is_intact = |seat: &&MapSeat| group.quarantined(seat.replica).is_none_or(|it| !it.is_suspect);
-        match (seats().count(), voters().count()) {
+        let replicas = || surviving_replicas(group, survivors);
+        let voters = || replicas().filter(|replica| !group.joining.contains(&replica.id));
+        let is_intact = |replica: &&MapReplica| group.quarantined(replica.id).is_none_or(|it| !it.is_suspect);
+        match (replicas().count(), voters().count()) {
             (0, _) => Self::Nothing,
             (_, 0) => Self::Learners,
             // During a change of the members, any of the old and the new replicas may vote.

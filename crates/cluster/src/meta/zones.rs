@@ -2,7 +2,7 @@
 
 use super::partitions_named;
 use crate::sort;
-use ringfort_ring::{NodeId, NodeSpec, Seats};
+use ringfort_ring::{NodeId, NodeSpec, ReplicaSet};
 use serde::Serialize;
 
 /// Ends each sentence on a zone.
@@ -20,25 +20,26 @@ pub struct ZoneLoss {
 }
 
 /// The loss of each zone, whether it stops anything or not. A cluster with one zone has no zones to lose.
-pub fn losses(nodes: &[NodeSpec], partitions: &[Seats], meta: Option<&Seats>) -> Vec<ZoneLoss> {
+pub fn losses(nodes: &[NodeSpec], partitions: &[ReplicaSet], meta: Option<&ReplicaSet>) -> Vec<ZoneLoss> {
     let zones = sort::groups(nodes.iter().map(|node| (&*node.zone, &node.id)));
     let loss = |(zone, members): &(&str, Vec<&NodeId>)| {
-        let stops = |seats: &Seats| !seats.survives(|node| members.contains(&node));
-        let stopped = (0..).zip(partitions).filter(|(_, seats)| stops(seats)).map(|(id, _)| id).collect();
+        let stops = |replicas: &ReplicaSet| !replicas.survives(|node| members.contains(&node));
+        let stopped =
+            (0..).zip(partitions).filter(|(_, replicas)| stops(replicas)).map(|(id, _)| id).collect();
         ZoneLoss { zone: (*zone).to_owned(), stopped, stops_meta_group: meta.is_some_and(stops) }
     };
     zones.iter().filter(|_| zones.len() > 1).map(loss).collect()
 }
 
 /// The losses that stop something. With one copy the loss of any node does, and the operator has chosen that.
-pub fn dangers(nodes: &[NodeSpec], partitions: &[Seats], meta: Option<&Seats>) -> Vec<ZoneLoss> {
-    let has_copies = partitions.iter().any(|seats| seats.replicas.len() > 1);
+pub fn dangers(nodes: &[NodeSpec], partitions: &[ReplicaSet], meta: Option<&ReplicaSet>) -> Vec<ZoneLoss> {
+    let has_copies = partitions.iter().any(|replica_set| replica_set.replicas.len() > 1);
     let mut losses = losses(nodes, partitions, meta);
     losses.retain(|loss| has_copies && (loss.stops_meta_group || !loss.stopped.is_empty()));
     losses
 }
 
-/// The [`dangers`] of the present seats in a map.
+/// The [`dangers`] of the present replicas in a map.
 pub fn dangers_of(map: &ringfort_wire::ClusterMap) -> Vec<ZoneLoss> {
     let spec = |node: &ringfort_wire::map::MapNode| NodeSpec {
         id: node.id.clone(),

@@ -30,15 +30,18 @@ pub fn read(folder: &Path) -> anyhow::Result<Vec<Skip>> {
 pub fn record(folder: &Path, group: &MapGroup, place: LogPosition) -> anyhow::Result<NodeId> {
     let node = crate::folder::owner(folder)?
         .with_context(|| format!("{} is missing", folder.join(NODE_FILE).display()))?;
-    // A recovery source has no seat while it applies the log of the previous incarnation.
+    // A recovery source has no replica while it applies the log of the previous incarnation.
     let recovery_source =
         group.recovery.iter().filter(|recovery| recovery.is_awaited).flat_map(|recovery| &recovery.from);
     let is_present = (place.index >> INCARNATION_SHIFT) + 1 == u64::from(group.incarnation);
-    let mut seats: Vec<_> = if is_present { group.peers().collect() } else { recovery_source.collect() };
-    seats.retain(|seat| seat.node == node);
-    anyhow::ensure!(!seats.is_empty(), "node {node} has no replica with that entry, so it needs no --skip");
+    let mut replicas: Vec<_> = if is_present { group.peers().collect() } else { recovery_source.collect() };
+    replicas.retain(|mapped| mapped.node == node);
+    anyhow::ensure!(
+        !replicas.is_empty(),
+        "node {node} has no replica with that entry, so it needs no --skip"
+    );
     let mut skips = read(folder)?;
-    for skip in seats.iter().map(|seat| Skip { replica: seat.replica, place }) {
+    for skip in replicas.iter().map(|mapped| Skip { replica: mapped.id, place }) {
         skips.retain(|other| *other != skip);
         skips.push(skip);
     }

@@ -226,7 +226,7 @@ impl Group {
         // unable to write. Writes stall during a transfer, so attempts are spaced out.
         if self.leadership.retry_ticks == 0 {
             let is_first =
-                self.leadership.hand_overs.is_multiple_of(2) && self.transfer(Some(self.seats.preferred));
+                self.leadership.hand_overs.is_multiple_of(2) && self.transfer(Some(self.replicas.preferred));
             if is_first || self.transfer(Some(transferee)) {
                 self.leadership.hand_overs += 1;
                 self.leadership.retry_ticks = self.limits.return_ticks;
@@ -270,7 +270,7 @@ impl Group {
     /// Returns leadership to the preferred replica. If that one cannot lead, transfers to a replica of a lower tier
     /// instead, such as any other if this node is drained. Returns whether a transfer started.
     pub(crate) fn transfer_to_preferred(&mut self) -> bool {
-        let preferred = self.seats.preferred;
+        let preferred = self.replicas.preferred;
         let begins = !self.is_preferred()
             && self.leadership.led_ticks >= crate::failpoint::limit("return_ticks", self.limits.return_ticks)
             && self.is_lease_usable()
@@ -288,7 +288,7 @@ impl Group {
     /// A transfer within a tier gains nothing, and two replicas would repeat it for ever.
     fn transfer_to_lower_tier(&mut self) -> bool {
         let own = self.leadership.tier_of(self.raft.replica());
-        let peers = self.seats.peers.iter().map(|(replica, _)| *replica);
+        let peers = self.replicas.peers.iter().map(|(replica, _)| *replica);
         let lower: Vec<u64> = peers.filter(|replica| self.leadership.tier_of(*replica) < own).collect();
         self.transfer_back(|transferee| lower.contains(&transferee))
     }

@@ -1,13 +1,13 @@
 //! Group membership, and the pure function that decides its next change (joint consensus, Raft §6).
 //!
 //! # How a replica is replaced
-//! The cluster map holds the desired state: `seats`, plus `leaving` for replicas that had a seat before. Raft's
+//! The cluster map holds the desired state: `replicas`, plus `leaving` for replicas that had a place before. Raft's
 //! configuration is the actual state. The leader compares the two and takes the next step. It keeps no plan, so a crash
 //! at any step is harmless: the next leader continues from the same comparison.
 //!
 //! ```text
 //!  the map (meta group)             the group (its leader, through its own log)            the map again
-//!  seats {1,2,9} leaving {3}  -->   voters {1,2,3}
+//!  places {1,2,9} leaving {3}  -->   voters {1,2,3}
 //!                                   -- AddLearner 9 -->  snapshot and log flow to 9
 //!                                   -- 9 has caught up: Enter +9 -3 -->  {1,2,3} and {1,2,9} must both agree
 //!                                   -- Leave -->  voters {1,2,9}                     -->   leaving {}
@@ -94,7 +94,7 @@ pub enum Step {
     Change(Change),
     /// Transfer leadership to this replica, because the leader itself must leave.
     Transfer(u64),
-    /// These wanted replicas have already left the group, so new replicas must take their seats.
+    /// These wanted replicas have already left the group, so new replicas must take their places.
     Lacking(Vec<u64>),
     /// The membership is as wanted.
     Done,

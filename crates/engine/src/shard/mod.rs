@@ -290,7 +290,7 @@ impl<'a> Submission<'a> {
 
 /// What the cluster map says of a group's replicas.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Seats {
+pub(crate) struct MappedReplicas {
     /// Epoch of the map.
     pub epoch: u64,
     /// The cluster's feature level, at which a leader encodes new entries.
@@ -313,8 +313,8 @@ pub(crate) struct Seats {
     pub rank: usize,
 }
 
-impl Seats {
-    /// The tiers as far as the seats tell them, which is while the leaders are spread.
+impl MappedReplicas {
+    /// The tiers as far as the replicas tell them, which is while the leaders are spread.
     fn tiers(&self) -> Vec<(u64, Tier)> {
         self.drained.iter().map(|replica| (*replica, Tier::Drained)).collect()
     }
@@ -329,7 +329,7 @@ impl Seats {
 pub struct Group {
     id: GroupId,
     incarnation: u32,
-    seats: Seats,
+    replicas: MappedReplicas,
     raft: Raft,
     machine: Machine,
     /// Boot-clock time of the last turn.
@@ -374,7 +374,7 @@ pub(crate) struct GroupStart {
     /// The group's incarnation.
     pub incarnation: u32,
     /// What the cluster map says about the group's replicas.
-    pub seats: Seats,
+    pub replicas: MappedReplicas,
     /// The persisted Raft state and the bounds of the log.
     pub raft: Start,
     /// The state machine at index `raft.applied`.
@@ -389,12 +389,12 @@ impl Group {
     pub(crate) fn new(start: GroupStart, reader: Rc<dyn EntryReader>) -> Result<Self, error::StartError> {
         let (seed, limits, rank) = (start.raft.seed, start.raft.limits, start.raft.rank);
         let mut raft = Raft::new(start.raft, reader)?;
-        raft.set_rank_among(rank, start.seats.wanted.len());
+        raft.set_rank_among(rank, start.replicas.wanted.len());
         Ok(Self {
             id: start.id,
             incarnation: start.incarnation,
-            leadership: handover::Leadership::new(start.seats.tiers()),
-            seats: start.seats,
+            leadership: handover::Leadership::new(start.replicas.tiers()),
+            replicas: start.replicas,
             now_us: 0,
             cluster_time: ClusterTime::own(Trust::Guessed),
             floor: time::Floor::NONE,
@@ -475,23 +475,23 @@ impl Group {
     }
 
     pub(crate) fn node_of(&self, replica: u64) -> Option<&NodeId> {
-        self.seats.node_of(replica)
+        self.replicas.node_of(replica)
     }
 
     fn replica_on(&self, node: &NodeId) -> Option<u64> {
-        self.seats.peers.iter().find(|(_, n)| n == node).map(|(r, _)| *r)
+        self.replicas.peers.iter().find(|(_, n)| n == node).map(|(r, _)| *r)
     }
 
     /// Updates the group's view of the cluster map.
-    pub(crate) fn set_seats(&mut self, seats: Seats) {
-        if seats.preferred != self.seats.preferred {
+    pub(crate) fn set_replicas(&mut self, replicas: MappedReplicas) {
+        if replicas.preferred != self.replicas.preferred {
             self.leadership.forget_slow_predecessors();
         }
-        self.seats = seats;
-        self.set_tiers(self.seats.tiers());
+        self.replicas = replicas;
+        self.set_tiers(self.replicas.tiers());
     }
 
-    /// Sets the tier of each replica, until the next call of [`Self::set_seats`].
+    /// Sets the tier of each replica, until the next call of [`Self::set_replicas`].
     pub(crate) fn set_tiers(&mut self, tiers: Vec<(u64, Tier)>) {
         self.leadership.set_tiers(tiers);
         self.update_rank();
@@ -506,7 +506,7 @@ impl Group {
             return Step::Wait;
         }
         let (own, last) = (self.raft.replica(), self.raft.last_index());
-        let Seats { epoch, turned_epoch, wanted, joining, returned, .. } = &self.seats;
+        let MappedReplicas { epoch, turned_epoch, wanted, joining, returned, .. } = &self.replicas;
         let (epoch, turned_epoch) = (*epoch, *turned_epoch);
         let wanted = Wanted { epoch, replicas: wanted, joining, returned, turned_epoch };
         let step = self.raft.membership().step(wanted, own, &self.raft.followers(), last);
@@ -532,7 +532,7 @@ impl Group {
     /// Whether this replica leads and the current voters are final, even if the map wants further changes.
     pub(crate) fn has_settled(&mut self) -> bool {
         let members = self.raft.membership();
-        !members.is_joint() && self.seats.turned_epoch <= members.epoch && self.raft.settle()
+        !members.is_joint() && self.replicas.turned_epoch <= members.epoch && self.raft.settle()
     }
 
     /// Whether this replica leads and is replicating to a learner that responds.
@@ -586,7 +586,7 @@ impl Group {
 
     /// Whether this replica is the preferred leader.
     pub(crate) fn is_preferred(&self) -> bool {
-        self.seats.preferred == self.raft.replica()
+        self.replicas.preferred == self.raft.replica()
     }
 
     /// Whether the group has never had a leader and this replica should be the first.

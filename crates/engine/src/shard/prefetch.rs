@@ -17,7 +17,7 @@ impl Group {
     pub(crate) fn prefetch(&self) {
         prefetch(ptr::from_ref(self), 1);
         self.raft.prefetch();
-        prefetch(self.seats.peers.as_ptr(), self.seats.peers.len());
+        prefetch(self.replicas.peers.as_ptr(), self.replicas.peers.len());
         if self.raft.is_leader() {
             prefetch(self.inflight.as_slices().0.as_ptr(), 1);
         }

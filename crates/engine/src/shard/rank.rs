@@ -7,10 +7,10 @@ use ringfort_wire::GroupId;
 impl Group {
     /// Passes the ranks of this replica and of its leader to the election timer.
     pub(super) fn update_rank(&mut self) {
-        let (seats, leader) = (&self.seats, self.leadership.known_leader());
+        let (replicas, leader) = (&self.replicas, self.leadership.known_leader());
         let of_leader =
-            campaign_rank(self.id, &seats.wanted, seats.preferred, self.leadership.tiers(), leader);
-        self.raft.set_rank_among(seats.rank, seats.wanted.len());
+            campaign_rank(self.id, &replicas.wanted, replicas.preferred, self.leadership.tiers(), leader);
+        self.raft.set_rank_among(replicas.rank, replicas.wanted.len());
         self.raft.set_leader_rank(of_leader);
     }
 }

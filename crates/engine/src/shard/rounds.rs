@@ -49,7 +49,7 @@ impl Group {
     /// Sends the entry that was just proposed on the fast path.
     pub(super) fn replicate(&mut self, ports: &mut impl Ports) {
         self.raft.replicate(|append| {
-            if let Some(node) = self.seats.node_of(append.to) {
+            if let Some(node) = self.replicas.node_of(append.to) {
                 ports.send_fast(self.id, self.incarnation, node, append);
             }
         });
@@ -91,7 +91,7 @@ impl Group {
             // response promises only its term.
             if round.holds_messages && !(is_term_durable && message.is_heartbeat_response()) {
                 self.unpersisted.messages.push_back((round.number, message));
-            } else if let Some(node) = self.seats.node_of(message.to()) {
+            } else if let Some(node) = self.replicas.node_of(message.to()) {
                 ports.send(self.id, self.incarnation, node, &message);
             }
         }
@@ -104,7 +104,7 @@ impl Group {
             return;
         }
         for message in self.raft.take_heartbeats() {
-            if let Some(node) = self.seats.node_of(message.to()) {
+            if let Some(node) = self.replicas.node_of(message.to()) {
                 ports.send(self.id, self.incarnation, node, &message);
             }
         }
@@ -198,7 +198,7 @@ impl Group {
             self.unpersisted.messages.shrink_to(KEPT_LEN);
         }
         if let Some(acknowledgement) = self.raft.persisted(number)
-            && let Some(node) = self.seats.node_of(acknowledgement.to)
+            && let Some(node) = self.replicas.node_of(acknowledgement.to)
         {
             ports.send_fast(self.id, self.incarnation, node, &acknowledgement);
         }

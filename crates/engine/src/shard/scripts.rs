@@ -62,7 +62,7 @@ impl Group {
         let ScriptSettings { budget, busy_ms } = settings;
         self.scripts.busy_ms = busy_ms;
         let Machine::Partition(machine) = &mut self.machine else { return };
-        machine.set_cluster_rules(Rules::at(self.seats.level));
+        machine.set_cluster_rules(Rules::at(self.replicas.level));
         let logged = machine.script_budget();
         let may_propose = self.raft.is_leader() && self.is_batch_done(self.scripts.budget_after_batch);
         if may_propose && logged != budget && self.raft.is_own_term_applied() {

@@ -12,14 +12,14 @@ use ringfort_wire::GroupId;
 impl Group {
     /// Whether the cluster's level lets this replica lead. The meta group needs a leader to raise that level.
     pub(super) fn has_level_to_lead(&self) -> bool {
-        self.id == GroupId::META || self.seats.level >= OLDEST_SERVED
+        self.id == GroupId::META || self.replicas.level >= OLDEST_SERVED
     }
 
     /// Whether this replica leads a partition whose last entry is of a level that is no longer served.
     #[inline]
     pub(super) fn lags_in_level(&self) -> bool {
         self.machine.level() < OLDEST_SERVED
-            && self.seats.level >= OLDEST_SERVED
+            && self.replicas.level >= OLDEST_SERVED
             && self.log_time_ms() != 0
             && self.raft.is_leader()
     }

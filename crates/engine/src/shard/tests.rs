@@ -161,7 +161,7 @@ impl Trio {
     fn without_leader() -> Self {
         let logs = <[Rc<Written>; 3]>::default();
         let start = |(replica, log): (u64, &Rc<Written>)| {
-            replica_with(replica, seats(1, &[1, 2, 3]), Rc::<Written>::clone(log))
+            replica_with(replica, replicas(1, &[1, 2, 3]), Rc::<Written>::clone(log))
         };
         let groups = (1..).zip(&logs).map(start).collect();
         let ports = (0..3).map(|_| Captured::default()).collect();
@@ -197,13 +197,13 @@ impl Trio {
         trio
     }
 
-    /// The map gives replica 3's seat to the new replica 4, which starts with nothing.
-    fn reseat(&mut self) {
-        let seats = seats(2, &[1, 2, 4]);
+    /// The map gives replica 3's place to the new replica 4, which starts with nothing.
+    fn replace_replica(&mut self) {
+        let replicas = replicas(2, &[1, 2, 4]);
         for group in &mut self.groups {
-            group.set_seats(seats.clone());
+            group.set_replicas(replicas.clone());
         }
-        self.groups.push(replica_of(4, seats));
+        self.groups.push(replica_of(4, replicas));
         self.ports.push(Captured::default());
         self.executed.push(ExecutedReads::default());
     }
@@ -349,10 +349,10 @@ impl Trio {
     }
 }
 
-fn seats(epoch: u64, wanted: &[u64]) -> Seats {
+fn replicas(epoch: u64, wanted: &[u64]) -> MappedReplicas {
     let peers = (1..=4).map(|r| (r, NodeId(format!("n{r}")))).collect();
     let wanted = wanted.to_vec();
-    Seats {
+    MappedReplicas {
         epoch,
         level: level::NEWEST,
         joining: wanted.clone(),
@@ -366,15 +366,15 @@ fn seats(epoch: u64, wanted: &[u64]) -> Seats {
     }
 }
 
-fn replica_of(replica: u64, seats: Seats) -> Group {
-    replica_with(replica, seats, Rc::new(NoDisk))
+fn replica_of(replica: u64, replicas: MappedReplicas) -> Group {
+    replica_with(replica, replicas, Rc::new(NoDisk))
 }
 
-fn replica_with(replica: u64, seats: Seats, log: Rc<dyn EntryReader>) -> Group {
-    let seats = Seats { rank: replica as usize - 1, ..seats };
+fn replica_with(replica: u64, replicas: MappedReplicas, log: Rc<dyn EntryReader>) -> Group {
+    let replicas = MappedReplicas { rank: replica as usize - 1, ..replicas };
     let machine = Machine::Partition(Box::new(PartitionMachine::new(0, 16383)));
     let raft = start(replica, &[1, 2, 3]);
-    Group::new(GroupStart { id: GroupId(1), incarnation: 1, seats, raft, machine }, log).unwrap()
+    Group::new(GroupStart { id: GroupId(1), incarnation: 1, replicas, raft, machine }, log).unwrap()
 }
 
 fn body(command: Command, args: &[&[u8]]) -> Vec<u8> {

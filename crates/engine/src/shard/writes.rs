@@ -212,7 +212,7 @@ impl Group {
             let log_time = self.stamp(now);
             self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(now.wall_ms | 1);
             // This node's map may lag behind the log, and the level must never go back.
-            let level = self.seats.level.max(self.machine.level());
+            let level = self.replicas.level.max(self.machine.level());
             let data = batch.builder.finish(level, log_time, self.seed);
             self.queue.reuse_builder(batch.builder);
             let is_measured = change.is_measured;

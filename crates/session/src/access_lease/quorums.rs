@@ -5,7 +5,7 @@
 
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::map::{MapGroup, MapSeat};
+use ringfort_wire::map::{MapGroup, MapReplica};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The voters of a group, as indices of the map's nodes.
@@ -57,9 +57,9 @@ impl Quorums {
 
 /// The voters of a group before and after its current change. The map does not show how far that has got.
 fn voters(group: &MapGroup, indices: &BTreeMap<&NodeId, usize>) -> [Voters; 2] {
-    let index = |seat: &MapSeat| indices.get(&seat.node).copied();
-    let before = group.peers().filter(|seat| !group.joining.contains(&seat.replica));
-    [before.filter_map(index).collect(), group.seats.iter().filter_map(index).collect()]
+    let index = |replica: &MapReplica| indices.get(&replica.node).copied();
+    let before = group.peers().filter(|replica| !group.joining.contains(&replica.id));
+    [before.filter_map(index).collect(), group.replicas.iter().filter_map(index).collect()]
 }
 
 /// The latest time that `count` of the `times` reach; 0 if there are fewer.

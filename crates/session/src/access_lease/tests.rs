@@ -12,7 +12,7 @@ fn node(n: u64) -> NodeId {
 /// Three nodes, of which each has the only copy of some partitions.
 fn one_copy() -> ClusterMap {
     let mut map = testing::map(3, 16);
-    map.groups.iter_mut().for_each(|group| group.seats.retain(|seat| seat.node == group.leader));
+    map.groups.iter_mut().for_each(|group| group.replicas.retain(|replica| replica.node == group.leader));
     map
 }
 

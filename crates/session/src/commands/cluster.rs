@@ -108,7 +108,7 @@ pub fn map_json<'a>(map: &ClusterMap, leader_of: impl Fn(PartitionId) -> Option<
         leader: &'a NodeId,
     }
     let placement = map.groups.iter().map(|group| Placement {
-        replicas: group.seats.iter().map(|seat| &seat.node).collect(),
+        replicas: group.replicas.iter().map(|replica| &replica.node).collect(),
         leader: &group.leader,
     });
     // A feed needs this number, which is stored like a setting.

@@ -246,7 +246,7 @@ impl Connection {
                     && map
                         .groups
                         .get(usize::from(partition.0))
-                        .is_some_and(|group| group.seats.iter().any(|seat| seat.node == *me));
+                        .is_some_and(|group| group.replicas.iter().any(|replica| replica.node == *me));
                 let other = host.leader_of(partition).filter(|leader| *leader != me && !is_served);
                 if let Some(address) = other.and_then(|node| map.client_address(node, partition, self.is_tls))
                 {

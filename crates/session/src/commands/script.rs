@@ -6,12 +6,12 @@
 //! exception, because its job is a single request. While somebody monitors, every script is a job. So is each
 //! script of a restricted user, whose rights travel with it, and each of a client that tracks keys.
 //!
-//! No command may overtake a script that needs more than its slot; see [`cross_slot`]. Under the order `key`, a script is a job
+//! No command may overtake a script that needs more than its slot; see [`crossing`]. Under the order `key`, a script is a job
 //! too until it is known whether it stays in its slot, and is part of a [batch](crate::batch) if it may not.
 //!
 //! On the node, `crates/engine/src/shard/machine/script.rs` runs the script.
 
-pub(crate) mod cross_slot;
+pub(crate) mod crossing;
 mod job;
 pub(crate) mod publishers;
 
@@ -139,7 +139,7 @@ fn find_function<'a>(name: &[u8], host: &'a dyn Host) -> Option<(&'a Library, &'
 #[inline]
 fn script_use(spec: &CommandSpec, args: Args<'_>, host: &dyn Host) -> ScriptUse {
     let function = spec.command.is_function_call().then(|| find_function(args.get(1), host)).flatten();
-    cross_slot::script_use(args, function.map_or(0, |(library, _)| library.version), implied_tags(host))
+    crossing::script_use(args, function.map_or(0, |(library, _)| library.version), implied_tags(host))
 }
 
 /// Reads what a command runs. A function counts with its whole library, any part of which it may call.
@@ -174,7 +174,7 @@ impl Session {
             return Some(self.start_job(Box::new(job), spec, start));
         }
         let line = self.connection.monitor_line(spec, args);
-        let args = Args { is_monitored: line.is_some(), ..cross_slot::mark(spec, args, host) };
+        let args = Args { is_monitored: line.is_some(), ..crossing::mark(spec, args, host) };
         // In an unsharded database only FLUSHALL and SWAPDB cross slots, so a script is trusted until it has called one.
         let is_unsharded = ringfort_ring::UNSHARDED_DATABASES.contains(&args.database);
         let is_observed =

@@ -19,9 +19,9 @@ pub(crate) fn change(args: Args<'_>, host: &dyn Host) -> Result<MetaChange, Stri
         ));
     };
     check_member(map, &node)?;
-    let seats = &map.groups[usize::from(number)].seats;
-    if !seats.iter().any(|seat| seat.node == node) {
-        let holders = names(seats.iter().map(|seat| &seat.node).collect());
+    let replicas = &map.groups[usize::from(number)].replicas;
+    if !replicas.iter().any(|replica| replica.node == node) {
+        let holders = names(replicas.iter().map(|replica| &replica.node).collect());
         return Err(format!(
             "ERR {node} has no replica of partition {number}; its replicas are on {holders}"
         ));

@@ -51,7 +51,7 @@ struct Link {
 pub(super) struct Links {
     up: BTreeMap<LinkId, Link>,
     /// The nodes that hold a replica, indexed by partition.
-    seats: Vec<Vec<NodeId>>,
+    replicas: Vec<Vec<NodeId>>,
     /// The factor of the open attempt to split.
     announced: Option<Factor>,
     last_serial: u64,
@@ -211,30 +211,31 @@ impl Hub {
             HubRequest::Attach { hub: self.id, serial, is_foreign }.encode(&mut link.output);
             notification.encode(&mut link.output);
             self.carry(id, EVERYWHERE);
-            self.carry_seated(id);
+            self.carry_placed(id);
         }
     }
 
-    pub(super) fn follow_seats(&mut self, map: &ClusterMap) {
-        let seats = map.groups.iter().map(|group| group.peers().map(|seat| seat.node.clone()).collect());
-        self.links.seats = seats.collect();
+    pub(super) fn follow_replicas(&mut self, map: &ClusterMap) {
+        let replicas =
+            map.groups.iter().map(|group| group.peers().map(|replica| replica.node.clone()).collect());
+        self.links.replicas = replicas.collect();
         self.links.announced =
             map.split_attempt().map(|attempt| Factor::between(map.partitions, attempt.partitions));
         for id in self.links.select(|link| !link.carries.is_empty()) {
-            self.carry_seated(id);
+            self.carry_placed(id);
         }
     }
 
     /// Makes a link carry each partition that has a replica on its worker, or is about to have a child there.
-    fn carry_seated(&mut self, id: LinkId) {
+    fn carry_placed(&mut self, id: LinkId) {
         let Some(link) = self.links.up.get(&id) else { return };
         // Partition p belongs to worker p modulo the node's worker count.
         let is_own = |partition: u16| partition % link.workers.max(1) == id.worker;
         let has_own_child =
             |parent| self.links.announced.is_some_and(|factor| factor.children_of(parent).any(is_own));
-        let own = (0..).zip(&self.links.seats).filter(|(p, _)| is_own(*p) || has_own_child(*p));
-        let seated: Vec<u16> = own.filter(|(_, nodes)| nodes.contains(&link.node)).map(|(p, _)| p).collect();
-        seated.into_iter().for_each(|partition| self.carry(id, partition));
+        let own = (0..).zip(&self.links.replicas).filter(|(p, _)| is_own(*p) || has_own_child(*p));
+        let placed: Vec<u16> = own.filter(|(_, nodes)| nodes.contains(&link.node)).map(|(p, _)| p).collect();
+        placed.into_iter().for_each(|partition| self.carry(id, partition));
     }
 
     /// Sends the subscriptions of a place on a link, and keeps them up to date there for as long as it is attached.

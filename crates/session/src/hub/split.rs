@@ -82,7 +82,7 @@ impl Hub {
         self.links.are_places_confirmed() && !self.has_claims()
     }
 
-    /// Adopts the seats of a map, or keeps it for [`Hub::settle_split`] if it has a newer count.
+    /// Adopts the replicas of a map, or keeps it for [`Hub::settle_split`] if it has a newer count.
     pub(super) fn follow_partitions(&mut self, map: &ClusterMap) {
         if self.partitions.is_none_or(|own| own.get() >= map.partitions.get()) {
             return self.adopt_partitions(map);
@@ -108,7 +108,7 @@ impl Hub {
         self.split.incarnation_max = map.groups.iter().map(|group| group.incarnation).max().unwrap_or(0);
         self.term_feeds.resize_with(map.partitions.get().into(), Default::default);
         self.events.resize(map.partitions);
-        self.follow_seats(map);
+        self.follow_replicas(map);
     }
 
     /// Returns whether an event is to be handled now, and makes the partition of a `LeaderTerm` plain. An event of a newer

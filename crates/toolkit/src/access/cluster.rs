@@ -107,7 +107,7 @@ impl Cluster {
     /// The nodes that have a replica of a partition, or are getting or losing one.
     pub fn replicas_of(&self, partition: PartitionId) -> impl Iterator<Item = &MapNode> {
         let group = &self.map.groups[usize::from(partition.0)];
-        group.seats.iter().chain(&group.leaving).filter_map(|seat| self.map.node(&seat.node))
+        group.replicas.iter().chain(&group.leaving).filter_map(|replica| self.map.node(&replica.node))
     }
 
     /// The partitions of which a node has a replica, ascending.

@@ -53,13 +53,14 @@ impl Health {
     }
 }
 
-/// Returns a one-sentence summary of partitions that should have `seats` replicas each.
-pub(super) fn summarize(partitions: &[PartitionStatus], seats: usize) -> String {
+/// Returns a one-sentence summary of partitions that should have `replicas` replicas each.
+pub(super) fn summarize(partitions: &[PartitionStatus], replicas: usize) -> String {
     let count = partitions.len();
     let leaderless = partitions.iter().filter(|partition| partition.leader.is_none()).count();
-    let under_replicated = partitions.iter().filter(|it| it.leader.is_some() && it.in_sync < seats).count();
+    let under_replicated =
+        partitions.iter().filter(|it| it.leader.is_some() && it.in_sync < replicas).count();
     let lacking = format!(
-        "{under_replicated} {} than {seats} of {seats} replicas",
+        "{under_replicated} {} than {replicas} of {replicas} replicas",
         if under_replicated == 1 { "has fewer" } else { "have fewer" }
     );
     let led = match leaderless {
@@ -68,7 +69,7 @@ pub(super) fn summarize(partitions: &[PartitionStatus], seats: usize) -> String 
         _ => format!("{leaderless} of {count} partitions have no leader"),
     };
     match (leaderless, under_replicated) {
-        (0, 0) => format!("{led} and {seats} of {}", counted(seats as u64, "replica", "replicas")),
+        (0, 0) => format!("{led} and {replicas} of {}", counted(replicas as u64, "replica", "replicas")),
         (_, 0) => led,
         _ => format!("{led}, {lacking}"),
     }
@@ -107,7 +108,7 @@ pub(super) fn without_majority<'a>(
 pub(super) fn regrowing(groups: &[MapGroup]) -> Option<String> {
     let is_short = |group: &MapGroup| {
         group.recovery.is_some()
-            && group.target.as_ref().is_some_and(|aim| group.seats.len() < aim.replicas.len())
+            && group.target.as_ref().is_some_and(|aim| group.replicas.len() < aim.replicas.len())
     };
     let short: Vec<u16> = (0..).zip(groups).filter(|(_, group)| is_short(group)).map(|(id, _)| id).collect();
     (!short.is_empty()).then(|| format!("too few replicas since a recovery: {}", partitions_named(&short)))

@@ -12,7 +12,7 @@ use ringfort_cluster::meta::zones::{self, ZoneLoss};
 use ringfort_cluster::node_report::{
     self, FeedStatus, ImportStatus, LeaderAcknowledged, NodeReport, Role, Transactions,
 };
-use ringfort_ring::{NodeId, PartitionId, Seats};
+use ringfort_ring::{NodeId, PartitionId, ReplicaSet};
 use ringfort_wire::following::Fence;
 use ringfort_wire::map::MapNode;
 use ringfort_wire::{ClusterMap, budget};
@@ -300,21 +300,21 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeReport>>) 
         map.groups.get(usize::from(id.0))?.deputy.as_ref().filter(|_| !succession.entries.is_empty())
     };
     // Each partition is described from its leader's point of view.
-    let partition = |((id, seats), leader): ((PartitionId, &Seats), &Option<Leader<'_>>)| {
+    let partition = |((id, replica_set), leader): ((PartitionId, &ReplicaSet), &Option<Leader<'_>>)| {
         let (first, last) = count.slots(id);
         PartitionStatus {
             id,
             slots: [first.0, last.0],
             leader: leader.as_ref().map(|leader| leader.node.clone()),
-            replicas: seats.replicas.clone(),
+            replicas: replica_set.replicas.clone(),
             in_sync: leader.as_ref().map_or(0, |leader| leader.in_sync.len()),
-            lagging: seats
+            lagging: replica_set
                 .replicas
                 .iter()
                 .filter(|node| !is_in_sync(node, leader.as_ref()))
                 .cloned()
                 .collect(),
-            preferred: deputy_of(id).unwrap_or(&seats.leader).clone(),
+            preferred: deputy_of(id).unwrap_or(&replica_set.leader).clone(),
             keys: leader.as_ref().map_or(0, |leader| leader.group.keys),
             bytes: leader.as_ref().map_or(0, |leader| leader.group.bytes),
         }
@@ -329,7 +329,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeReport>>) 
     let meta_leader = meta_leader.map(|leader| leader.node.clone());
     let waiting = recovery::waiting(&map.groups);
     let aims = map.groups.iter().map(aim_of);
-    let awaited: BTreeSet<NodeId> = aims.flat_map(|seats| seats.replicas).collect();
+    let awaited: BTreeSet<NodeId> = aims.flat_map(|replica_set| replica_set.replicas).collect();
     // Collect the problems last, since they are derived from the nodes and partitions above.
     let mut problems = health::problems(&nodes, &partitions, meta_leader.is_some(), map.feature_level);
     let replicas = partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0);
@@ -368,7 +368,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeReport>>) 
     problems.extend(zones::dangers_of(map).iter().map(ZoneLoss::sentence));
     let fence = map.following().fence();
     let health = Health::of(&partitions, &problems);
-    // Partitions that have restarted on their survivors have fewer seats than they should.
+    // Partitions that have restarted on their survivors have fewer replicas than they should.
     let summary = health::summarize(&partitions, replicas.max(map.replicas.into()));
     let database = |leader: &Leader<'_>| {
         let (size, partition) = leader.group.database.zip(leader.group.partition)?;
@@ -430,7 +430,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeReport>>) 
 fn node_status(
     node: &MapNode,
     answer: &Result<NodeReport, String>,
-    placement: &[Seats],
+    placement: &[ReplicaSet],
     leaders: &[Option<Leader<'_>>],
 ) -> NodeStatus {
     let report = answer.as_ref().ok();
@@ -458,7 +458,7 @@ fn node_status(
         feature_level: report.map(|it| it.feature_level),
         proxy_level: report.and_then(|it| it.proxy_level),
         leaders: leaders.iter().flatten().filter(|leader| *leader.node == node.id).count(),
-        replicas: placement.iter().filter(|seats| seats.replicas.contains(&node.id)).count(),
+        replicas: placement.iter().filter(|replica_set| replica_set.replicas.contains(&node.id)).count(),
         keys: replicas.map(|replicas| replicas.map(|replica| replica.keys).sum()),
         bytes,
         budget_bytes,
@@ -515,8 +515,8 @@ pub(super) mod tests {
     use serde_json::json;
 
     fn map_json() -> serde_json::Value {
-        let seats = json!([{"node": "n1", "replica": 1}, {"node": "n2", "replica": 2}]);
-        let group = json!({"incarnation": 1, "seats": seats, "leader": "n1"});
+        let replicas = json!([{"node": "n1", "replica": 1}, {"node": "n2", "replica": 2}]);
+        let group = json!({"incarnation": 1, "seats": replicas, "leader": "n1"});
         json!({
             "cluster_id": "c", "name": "demo", "epoch": 7, "partitions": 16, "replicas": 2, "fsync": false,
             "nodes": [
@@ -650,7 +650,7 @@ pub(super) mod tests {
         let groups: Vec<_> = (0..16).map(|partition| (Some(partition), "leader", 1, 0)).collect();
         let mut map = map();
         map.replicas = 3;
-        map.groups.iter_mut().for_each(|group| group.seats.truncate(1));
+        map.groups.iter_mut().for_each(|group| group.replicas.truncate(1));
         let status = merge(&map, vec![Ok(answer("n1", &groups)), Err(anyhow::anyhow!("lost"))]);
         assert_eq!(status.summary, "all 16 partitions have a leader, 16 have fewer than 3 of 3 replicas");
     }

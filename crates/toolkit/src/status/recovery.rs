@@ -49,7 +49,7 @@ pub fn recoveries(groups: &[MapGroup]) -> Vec<Recovery> {
             partition,
             at_ms: recovery.at_ms,
             incarnation: group.incarnation,
-            from: recovery.from.as_ref().map(|seat| seat.node.clone()),
+            from: recovery.from.as_ref().map(|replica| replica.node.clone()),
             heard: recovery.heard,
             suspects: recovery.suspects,
             replicas: recovery.replicas,
@@ -65,7 +65,7 @@ pub fn waiting(groups: &[MapGroup]) -> Vec<Waiting> {
     all.map(|(partition, group)| Waiting {
         partition,
         aside: group.asides.iter().filter_map(|aside| group.node_of(aside.replica)).cloned().collect(),
-        unheard: unreported(group).map(|seat| seat.node.clone()).collect(),
+        unheard: unreported(group).map(|replica| replica.node.clone()).collect(),
     })
     .collect()
 }

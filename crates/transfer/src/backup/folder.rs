@@ -265,7 +265,7 @@ impl<'a> Reader<'a> {
         // A group's only replica commits an entry by writing it.
         let own = [replica.identity.replica];
         let is_alone =
-            self.map.group(group).is_some_and(|group| group.peers().map(|seat| seat.replica).eq(own));
+            self.map.group(group).is_some_and(|group| group.peers().map(|mapped| mapped.id).eq(own));
         if is_alone || self.folder.map.feature_level <= LAST_LEVEL_WITHOUT_COMMIT_RECORDS {
             replica.commit_index = replica.last_index;
         }

@@ -108,7 +108,7 @@ impl ClusterMap {
 
     /// The node of each replica of a partition. The meta group always syncs.
     fn holders(&self) -> impl Iterator<Item = &NodeId> {
-        self.groups.iter().flat_map(|group| group.peers().map(|seat| &seat.node))
+        self.groups.iter().flat_map(|group| group.peers().map(|replica| &replica.node))
     }
 
     fn stop_awaiting(&mut self, is_done: impl Fn(&NodeId) -> bool) {

@@ -47,12 +47,12 @@ impl ClusterMap {
     /// Whether `node`, which has `base`, should learn of this map at once. A step of a move concerns only the nodes of its group,
     /// and no proxy, which hears of new leaders from the nodes.
     pub fn concerns(&self, base: &Self, node: &str) -> bool {
-        let has_seat = |group: &MapGroup| group.peers().any(|seat| seat.node.0 == node);
+        let has_replica = |group: &MapGroup| group.peers().any(|replica| replica.node.0 == node);
         let mut groups = self.groups.iter().zip(&base.groups);
         self.change.is_none()
             || (self.nodes.len(), self.groups.len()) != (base.nodes.len(), base.groups.len())
             || self.nodes.iter().zip(&base.nodes).any(|(new, old)| new.id.0 == node && new != old)
-            || groups.any(|(new, old)| (has_seat(new) || has_seat(old)) && new != old)
+            || groups.any(|(new, old)| (has_replica(new) || has_replica(old)) && new != old)
             || self.rest() != base.rest()
     }
 

@@ -66,9 +66,10 @@ pub enum MetaChange {
     Left(Vec<(u16, Vec<u64>)>),
     /// Reports quarantined replicas.
     Aside(Vec<QuarantineReport>),
-    /// Gives the seats of quarantined replicas to new ones, in groups that have a leader. Holds pairs of group and
+    /// Gives the places of quarantined replicas to new ones, in groups that have a leader. Holds pairs of group and
     /// replica.
-    Reseat(Vec<(u16, u64)>),
+    #[serde(rename = "reseat")]
+    ReplaceReplicas(Vec<(u16, u64)>),
     /// Restarts a group from its surviving data, if it is still in the given incarnation.
     Recover {
         /// The group.

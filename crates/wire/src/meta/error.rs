@@ -63,7 +63,7 @@ pub enum MetaError {
     #[error("ERR the number of partitions never changes")]
     OtherPartitionCount,
     #[error("ERR replicas are not on distinct members, or not led by one of them")]
-    InvalidSeats,
+    InvalidReplicas,
     #[error("ERR a split doubles or quadruples the number of partitions")]
     InvalidSplit,
     #[error("ERR a store id is 32 hexadecimal digits")]

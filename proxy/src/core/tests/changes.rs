@@ -44,11 +44,11 @@ fn a_node_that_several_replicas_leave_is_not_all_that_is_asked() {
     assert_eq!(quiet.replies(0, 100_000), [":6\r\n"]);
     let mut map = quiet.0.proxy.map().unwrap().clone();
     let group = &mut map.groups[usize::from(map.partitions.of(slot_of(KEY.as_bytes())).0)];
-    let [_, n2, n3] = &group.seats[..] else { panic!("a replica on each node") };
-    group.leaving = vec![n3.clone(), MapSeat { replica: 1000, ..n2.clone() }, n3.clone()];
-    group.seats.retain(|seat| seat.node.0 != "n3");
-    group.leaving[2].replica = 1001;
-    group.leader = group.seats[0].node.clone();
+    let [_, n2, n3] = &group.replicas[..] else { panic!("a replica on each node") };
+    group.leaving = vec![n3.clone(), MapReplica { id: 1000, ..n2.clone() }, n3.clone()];
+    group.replicas.retain(|mapped| mapped.node.0 != "n3");
+    group.leaving[2].id = 1001;
+    group.leader = group.replicas[0].node.clone();
     map.epoch += 1;
     assert!(quiet.0.proxy.update_map(map));
     (quiet.group().leader, quiet.group().is_hidden) = (None, true);
@@ -77,8 +77,8 @@ fn maps_only_grow() {
     assert!(!proxy.update_map(other), "another cluster");
     map.nodes.retain(|node| node.id.0 != "n3");
     map.groups.iter_mut().for_each(|group| {
-        group.seats.retain(|seat| seat.node.0 != "n3");
-        group.leader = group.seats[0].node.clone();
+        group.replicas.retain(|replica| replica.node.0 != "n3");
+        group.leader = group.replicas[0].node.clone();
     });
     assert!(proxy.update_map(map));
     let nodes: Vec<_> = proxy.wanted_links().into_iter().map(|wanted| wanted.node.0).collect();

@@ -111,7 +111,9 @@ pub(super) async fn move_member(
 pub(super) fn share_nodes(map: &ClusterMap, partitions: [PartitionId; 2]) -> bool {
     let [one, other] = partitions.map(|partition| {
         let group = map.groups.get(usize::from(partition.0))?;
-        Some(group.seats.iter().chain(&group.leaving).map(|seat| &seat.node).collect::<BTreeSet<_>>())
+        Some(
+            group.replicas.iter().chain(&group.leaving).map(|replica| &replica.node).collect::<BTreeSet<_>>(),
+        )
     });
     one.is_some() && one == other
 }

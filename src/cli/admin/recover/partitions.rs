@@ -84,7 +84,7 @@ pub(super) fn run(
         for (partition, group) in &waiting {
             // The restart deletes every log that was not reported, so it waits for a node that is only slow.
             let slow: Vec<_> =
-                unreported(group).map(|seat| &seat.node).filter(|id| running.contains(id)).collect();
+                unreported(group).map(|mapped| &mapped.node).filter(|id| running.contains(id)).collect();
             if slow.is_empty() || group.loss_accepted_ms.is_none() {
                 let write = MetaChange::RecoverAmong {
                     group: GroupId::of(PartitionId(*partition)).0,
@@ -129,9 +129,9 @@ fn selected<'a>(map: &'a ClusterMap, partitions: &'a [u16]) -> impl Iterator<Ite
 
 /// Whether a group has no leader only because its founder, on a running node, has yet to take over the old log.
 fn is_restarting(group: &MapGroup, running: &BTreeSet<NodeId>) -> bool {
-    let mut voters = group.seats.iter().filter(|seat| !group.is_unproven(seat.replica));
+    let mut voters = group.replicas.iter().filter(|replica| !group.is_unproven(replica.id));
     group.recovery.as_ref().is_some_and(|recovery| recovery.is_awaited)
-        && voters.all(|seat| running.contains(&seat.node) && group.quarantined(seat.replica).is_none())
+        && voters.all(|replica| running.contains(&replica.node) && group.quarantined(replica.id).is_none())
 }
 
 fn replicas(status: &Status, partition: &PartitionStatus) -> String {

@@ -28,7 +28,7 @@ use ringfort_wire::functions::{ChangeOutcome, Functions};
 use ringfort_wire::leads::{LeaderTerm, Leads};
 use ringfort_wire::map::split::{Parents, SplitState};
 use ringfort_wire::map::{
-    DurabilityStep, Machine, MapChange, MapQuarantine, MapRecovery, MapSeat, Sizing, WorkerPorts,
+    DurabilityStep, Machine, MapChange, MapQuarantine, MapRecovery, MapReplica, Sizing, WorkerPorts,
 };
 use ringfort_wire::{ClusterMap, GroupId};
 use serde_json::Value as Json;
@@ -116,18 +116,18 @@ fn full_map(config: &Config) -> ClusterMap {
     });
     let [first, second, ..] = &mut map.groups[..] else { panic!("there are 16") };
     let placed = first.placed();
-    let old = first.seats.clone();
-    // The last seat gets a new replica, and the replica of the second seat has returned.
-    first.reseat(&old[2].node, 100);
-    first.returned.push(old[1].replica);
+    let old = first.replicas.clone();
+    // The last place gets a new replica, and the replica of the second place has returned.
+    first.replace_replica(&old[2].node, 100);
+    first.returned.push(old[1].id);
     first.turned_epoch = 1;
     first.target = Some(placed.clone());
     first.before = Some(placed);
     first.deputy = Some(old[1].node.clone());
-    first.asides.push(MapQuarantine { replica: old[0].replica, is_suspect: true, term: 1, index: 1 });
+    first.asides.push(MapQuarantine { replica: old[0].id, is_suspect: true, term: 1, index: 1 });
     first.loss_accepted_ms = Some(1);
     ringfort_wire::map::succession::stop(first);
-    let recovery = |from: Option<&MapSeat>| {
+    let recovery = |from: Option<&MapReplica>| {
         let (is_loss_accepted, is_awaited) = (true, true);
         let from = from.cloned();
         Some(MapRecovery { at_ms: 1, from, heard: 1, suspects: 1, replicas: 3, is_loss_accepted, is_awaited })

@@ -78,7 +78,7 @@ fn the_nodes_of_a_zone_share_the_leaders() {
 fn a_joining_replica_is_not_wanted_until_it_votes() {
     let mut map = sample_map();
     set(&mut map, "n1");
-    map.groups[5].reseat(&id("n1"), 999);
+    map.groups[5].replace_replica(&id("n1"), 999);
     assert_eq!(shares(&mut map), [63, 1, 0]);
     moves::arrived(&mut map, &[(6, vec![999])]);
     assert_eq!(shares(&mut map), [64, 0, 0]);

@@ -58,7 +58,7 @@ fn the_key_needs_one_replica_and_three_nodes() {
 fn the_key_stays_off_while_a_partition_has_three_copies() {
     let mut map = cache();
     set_key(&mut map, false);
-    map.groups[0].leaving = map.meta.seats[1..].to_vec();
+    map.groups[0].leaving = map.meta.replicas[1..].to_vec();
     let step = LeaseStep::Set { is_on: true, planned_epoch: map.planned_epoch };
     assert!(apply(&mut map, &step, 0).is_err() && !map.empties_lost_partitions());
     map.groups[0].leaving.clear();
@@ -94,16 +94,16 @@ fn a_node_keeps_its_partitions_until_it_has_confirmed_the_last_change() {
 #[test]
 fn a_suspect_log_or_a_new_folder_restarts_a_partition_empty_on_its_node() {
     let first = cache();
-    let seat = &first.groups[0].seats[0];
-    let aside = recover::quarantine_report(seat.replica, true, (3, 9));
-    let old_store = first.node(&seat.node).unwrap().store_id.to_string();
+    let replica = &first.groups[0].replicas[0];
+    let aside = recover::quarantine_report(replica.id, true, (3, 9));
+    let old_store = first.node(&replica.node).unwrap().store_id.to_string();
     for change in [
         MetaChange::Aside(vec![QuarantineReport { group: 1, incarnation: 1, aside }]),
-        MetaChange::Replace { node: seat.node.clone(), old_store, new_store: "99".into() },
+        MetaChange::Replace { node: replica.node.clone(), old_store, new_store: "99".into() },
     ] {
         let mut map = first.clone();
         commit(&mut map, change);
-        assert!(has_restarted_empty(&map.groups[0]) && map.groups[0].leader == seat.node);
+        assert!(has_restarted_empty(&map.groups[0]) && map.groups[0].leader == replica.node);
     }
 }
 
@@ -166,7 +166,7 @@ fn an_abort_restores_the_key_once_the_added_copies_are_gone() {
             let listed =
                 |ids: fn(&MapGroup) -> Vec<u64>| map.all_groups().map(|(id, g)| (id.0, ids(g))).collect();
             let arrived = listed(|group| group.joining.clone());
-            let gone = listed(|group| group.leaving.iter().map(|seat| seat.replica).collect());
+            let gone = listed(|group| group.leaving.iter().map(|replica| replica.id).collect());
             commit(&mut map, MetaChange::Arrived(arrived));
             commit(&mut map, MetaChange::Left(gone));
         }
@@ -185,7 +185,7 @@ fn all_partitions_restart_above_a_forgotten_map_but_not_from_an_outdated_one() {
     let change = restart_all(&map, later.epoch, 0).unwrap().encode();
     commit_json(&mut map, &change);
     assert!(map.epoch > later.epoch && map.groups.iter().all(has_restarted_empty));
-    assert!(map.groups.iter().all(|group| group.seats[0].replica >= later.next_replica));
+    assert!(map.groups.iter().all(|group| group.replicas[0].id >= later.next_replica));
     let before = restarts(&later);
     commit_json(&mut later, &change);
     assert_eq!(restarts(&later), before);

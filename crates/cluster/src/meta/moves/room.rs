@@ -6,13 +6,13 @@
 //! is greedy edge colouring of the graph of senders and receivers, as in open-shop scheduling without lookahead.
 
 use crate::sort;
-use ringfort_ring::{NodeId, Seats};
+use ringfort_ring::{NodeId, ReplicaSet};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
+use ringfort_wire::map::{MapGroup, MapNode, MapReplica};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-/// A candidate for the next change of a group's seats.
+/// A candidate for the next change of a group's replicas.
 #[derive(Debug)]
 pub(super) struct Exchange {
     /// Nodes that get a replica.
@@ -29,7 +29,7 @@ pub(super) struct StartedMove {
     /// Index of the group.
     pub(super) group: usize,
     /// The new replicas.
-    pub(super) come: Vec<MapSeat>,
+    pub(super) come: Vec<MapReplica>,
     /// Nodes that lose their replica.
     pub(super) go: Vec<NodeId>,
 }
@@ -39,10 +39,10 @@ impl Exchange {
     ///
     /// While there are replicas both to add and to remove, each step swaps one for one. The rest then happens in one
     /// step. A swap within one of the `zones` comes first, because another order could give a zone the majority for a while.
-    pub(super) fn next(group: &MapGroup, target: &Seats, zones: &BTreeMap<NodeId, String>) -> Vec<Self> {
+    pub(super) fn next(group: &MapGroup, target: &ReplicaSet, zones: &BTreeMap<NodeId, String>) -> Vec<Self> {
         let come = || target.replicas.iter().filter(|node| group.replica_on(node).is_none()).cloned();
-        let seated = group.seats.iter().map(|seat| &seat.node);
-        let mut go: Vec<NodeId> = seated.filter(|node| !target.replicas.contains(node)).cloned().collect();
+        let placed = group.replicas.iter().map(|replica| &replica.node);
+        let mut go: Vec<NodeId> = placed.filter(|node| !target.replicas.contains(node)).cloned().collect();
         let is_one_for_one = come().next().is_some() && !go.is_empty();
         let shares_zone = |a: &NodeId, b: &NodeId| zones.get(a) == zones.get(b);
         let has_successor = |node: &NodeId| come().any(|new| shares_zone(node, &new));
@@ -73,7 +73,7 @@ impl Exchange {
 /// change.
 pub(crate) fn seeder(group: &MapGroup) -> &NodeId {
     let led = group.before.as_ref().map(|before| &before.leader);
-    match group.leaving.first().filter(|seat| Some(&seat.node) == led) {
+    match group.leaving.first().filter(|replica| Some(&replica.node) == led) {
         Some(leaving) => &leaving.node,
         None => group.wanted_leader(),
     }
@@ -108,8 +108,8 @@ impl MoveCapacity {
         let (receives, sends) = (BTreeMap::new(), BTreeMap::new());
         let mut room = Self { joined, receives, sends, at_once, next_replica };
         for (_, group) in map.all_groups().filter(|(_, group)| !group.joining.is_empty()) {
-            for seat in group.seats.iter().filter(|seat| group.joining.contains(&seat.replica)) {
-                add(&mut room.receives, &seat.node);
+            for replica in group.replicas.iter().filter(|replica| group.joining.contains(&replica.id)) {
+                add(&mut room.receives, &replica.node);
             }
             add(&mut room.sends, seeder(group));
         }
@@ -126,10 +126,10 @@ impl MoveCapacity {
     }
 
     /// Allocates a replica id on `node`, and counts the transfer against the node's limit.
-    pub(super) fn new_seat(&mut self, node: NodeId) -> MapSeat {
+    pub(super) fn new_replica(&mut self, node: NodeId) -> MapReplica {
         add(&mut self.receives, &node);
         self.next_replica += 1;
-        MapSeat { node, replica: self.next_replica - 1 }
+        MapReplica { node, id: self.next_replica - 1 }
     }
 
     /// Starts as many exchanges as capacity allows, at most one per group. Those with the least busy nodes go first,
@@ -156,7 +156,7 @@ impl MoveCapacity {
             if !come.is_empty() {
                 add(&mut self.sends, from);
             }
-            let come = come.iter().map(|node| self.new_seat(node.clone())).collect();
+            let come = come.iter().map(|node| self.new_replica(node.clone())).collect();
             begun.insert(*group, StartedMove { group: *group, come, go: go.clone() });
         }
         begun.into_values().collect()

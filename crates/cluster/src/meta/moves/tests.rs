@@ -4,7 +4,7 @@ use crate::samples::sample_map;
 use ringfort_resp::level;
 use ringfort_ring::{NodeSpec, Placement, place};
 use ringfort_testing::Rng;
-use ringfort_wire::map::{MapSeat, Moving};
+use ringfort_wire::map::{MapReplica, Moving};
 use ringfort_wire::{GroupId, budget};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ fn plan(map: &ClusterMap, nodes: Vec<Member>, replicas: u16) -> Apply {
     let partitions = place(Some(&now), &specs, map.partitions, replicas).unwrap().partitions;
     let meta: Vec<NodeId> =
         nodes.iter().take(if nodes.len() < 3 { 1 } else { 3 }).map(|m| m.id.clone()).collect();
-    let meta = Seats { leader: meta[0].clone(), replicas: meta };
+    let meta = ReplicaSet { leader: meta[0].clone(), replicas: meta };
     Apply {
         planned_epoch: map.planned_epoch,
         nodes,
@@ -59,7 +59,7 @@ fn unsettled(map: &ClusterMap) -> Vec<u16> {
     map.all_groups().filter(|(_, group)| !group.is_settled()).map(|(id, _)| id.0).collect()
 }
 
-/// Simulates a group's leader that has carried out the map's seats and reports it.
+/// Simulates a group's leader that has carried out the map's replicas and reports it.
 fn finish(map: &mut ClusterMap, id: u16) {
     finish_without(map, id, &BTreeSet::new(), &mut Rng::new(0));
 }
@@ -67,14 +67,14 @@ fn finish(map: &mut ClusterMap, id: u16) {
 /// Like `finish`, but replicas on `lost` nodes never arrive. Whether returning replicas still vote is chosen at random.
 fn finish_without(map: &mut ClusterMap, id: u16, lost: &BTreeSet<NodeId>, random: &mut Rng) {
     let group = groups_mut(map).nth(usize::from(id)).unwrap().clone();
-    let is_proven = |seat: &MapSeat| !group.is_unproven(seat.replica);
-    let others = group.leaving.len() + group.seats.iter().filter(|seat| is_proven(seat)).count();
-    let votes = random.index(2) == 0 || group.seats.len() == 1 || others == 0;
+    let is_proven = |mapped: &MapReplica| !group.is_unproven(mapped.id);
+    let others = group.leaving.len() + group.replicas.iter().filter(|mapped| is_proven(mapped)).count();
+    let votes = random.index(2) == 0 || group.replicas.len() == 1 || others == 0;
     let (mut there, mut gone) = (group.joining.clone(), Vec::new());
     there.retain(|replica| group.node_of(*replica).is_none_or(|node| !lost.contains(node)));
     // If the returning replicas no longer vote, those that replaced them must stay to seed the next ones.
     if there.len() == group.joining.len() && (votes || group.returned.is_empty()) {
-        gone.extend(group.leaving.iter().map(|seat| seat.replica));
+        gone.extend(group.leaving.iter().map(|mapped| mapped.id));
     }
     if votes { &mut there } else { &mut gone }.extend(&group.returned);
     arrived(map, &[(id, there)]);
@@ -89,23 +89,23 @@ fn check_bounds(map: &ClusterMap) {
     let mut receives: BTreeMap<&NodeId, u16> = BTreeMap::new();
     let mut seen = BTreeSet::new();
     for (_, group) in map.all_groups() {
-        assert!(!group.seats.is_empty());
-        for MapSeat { node, replica } in group.peers() {
+        assert!(!group.replicas.is_empty());
+        for MapReplica { node, id: replica } in group.peers() {
             assert!(seen.insert(*replica) && *replica < map.next_replica);
             assert!(map.node(node).is_some_and(|node| node.store_id != 0), "a replica where nobody is");
         }
         assert!(group.replica_on(&group.leader).is_some(), "led by one of its own");
         let is_plain = group.turned_epoch == 0;
         // Replacements for a replica that returned too late do not count towards the limit.
-        for seat in group.seats.iter().filter(|seat| is_plain && group.joining.contains(&seat.replica)) {
-            *receives.entry(&seat.node).or_default() += 1;
+        for mapped in group.replicas.iter().filter(|mapped| is_plain && group.joining.contains(&mapped.id)) {
+            *receives.entry(&mapped.node).or_default() += 1;
         }
-        let voters = group.seats.len() - group.joining.len() + group.leaving.len();
+        let voters = group.replicas.len() - group.joining.len() + group.leaving.len();
         assert!(voters > 0, "who is to teach the new ones? {group:?}");
         assert!(group.joining.len() <= 1 || group.leaving.is_empty() || !is_plain, "one for one: {group:?}");
-        let is_seated = |replica: &u64| group.seats.iter().any(|seat| seat.replica == *replica);
-        assert!(group.returned.iter().all(|r| is_seated(r) && !group.joining.contains(r)), "{group:?}");
-        assert!(group.lost.iter().all(|r| group.leaving.iter().any(|seat| seat.replica == *r)), "{group:?}");
+        let is_placed = |replica: &u64| group.replicas.iter().any(|mapped| mapped.id == *replica);
+        assert!(group.returned.iter().all(|r| is_placed(r) && !group.joining.contains(r)), "{group:?}");
+        assert!(group.lost.iter().all(|r| group.leaving.iter().any(|mapped| mapped.id == *r)), "{group:?}");
     }
     assert!(receives.values().all(|&count| count <= map.moving.at_once), "{receives:?}");
 }
@@ -115,7 +115,8 @@ fn check_deputies(map: &ClusterMap) {
     let is_drained = |id: &NodeId| map.node(id).is_some_and(|node| node.is_drained);
     for (id, group) in map.all_groups() {
         let can_be = |id: &NodeId| group.replica_on(id).is_some() && !is_drained(id);
-        let is_needed = is_drained(&group.leader) && group.seats.iter().any(|seat| can_be(&seat.node));
+        let is_needed =
+            is_drained(&group.leader) && group.replicas.iter().any(|replica| can_be(&replica.node));
         assert_eq!(group.deputy.as_ref().map(can_be), is_needed.then_some(true), "group {id}: {group:?}");
     }
 }
@@ -138,11 +139,11 @@ fn settle(map: &mut ClusterMap, random: &mut Rng) -> usize {
     }
 }
 
-fn placed(map: &ClusterMap) -> Vec<Seats> {
+fn placed(map: &ClusterMap) -> Vec<ReplicaSet> {
     map.all_groups().map(|(_, group)| group.placed()).collect()
 }
 
-fn wanted(apply: &Apply) -> Vec<Seats> {
+fn wanted(apply: &Apply) -> Vec<ReplicaSet> {
     core::iter::once(&apply.meta).chain(&apply.partitions).cloned().collect()
 }
 
@@ -296,7 +297,7 @@ fn a_move_whose_receiver_is_lost_is_turned_round() {
     check_bounds(&map);
     for &id in &moving {
         let (was, is) = (before.group(GroupId(id)).unwrap(), map.group(GroupId(id)).unwrap());
-        assert_eq!(is.seats, was.seats, "under its old id");
+        assert_eq!(is.replicas, was.replicas, "under its old id");
         assert_eq!((is.returned.len(), is.joining.len(), is.leaving.len()), (1, 0, 1));
         assert_eq!(is.turned_epoch, map.epoch);
     }
@@ -305,7 +306,7 @@ fn a_move_whose_receiver_is_lost_is_turned_round() {
     let group = |map: &ClusterMap, id| map.group(GroupId(id)).unwrap().clone();
     let there = group(&map, votes);
     arrived(&mut map, &[(votes, there.returned)]);
-    replace::left(&mut map, &[(votes, vec![there.leaving[0].replica])]);
+    replace::left(&mut map, &[(votes, vec![there.leaving[0].id])]);
     advance(&mut map);
     assert!(group(&map, votes).is_settled());
     let old = group(&map, left).returned[0];
@@ -344,7 +345,7 @@ fn what_left_a_lost_folder_is_not_turned_back_to() {
     abort(&mut map).unwrap();
     advance(&mut map);
     let group = map.group(GroupId(moving[0])).unwrap();
-    assert!(group.returned.is_empty() && group.replica_on(&old.node) != Some(old.replica), "{group:?}");
+    assert!(group.returned.is_empty() && group.replica_on(&old.node) != Some(old.id), "{group:?}");
     settle(&mut map, &mut Rng::new(2));
 }
 
@@ -402,13 +403,13 @@ fn a_group_that_was_to_shrink_to_a_lost_node_grows_again() {
         let change = plan(&map, members(&[1]), 1);
         apply(&mut map, &change, 5).unwrap();
         advance(&mut map);
-        assert!(map.groups.iter().all(|group| group.seats.len() == 1 && group.leaving.len() == 2));
+        assert!(map.groups.iter().all(|group| group.replicas.len() == 1 && group.leaving.len() == 2));
         let change = plan(&map, members(numbers), numbers.len() as u16);
         apply(&mut map, &change, 6).unwrap();
         advance(&mut map);
         check_bounds(&map);
         for (group, founders) in map.groups.iter().zip(founders).filter(|_| numbers != [4]) {
-            assert!(group.seats.iter().all(|seat| founders.contains(&seat.replica)), "{group:?}");
+            assert!(group.replicas.iter().all(|replica| founders.contains(&replica.id)), "{group:?}");
             assert!(group.joining.is_empty() && !group.returned.is_empty());
         }
         joinable(&map).iter().for_each(|node| join(&mut map, node));
@@ -425,7 +426,7 @@ fn a_group_that_shrinks_to_two_of_which_one_is_lost_takes_another_one_in() {
     let change = plan(&map, members(&[1, 2]), 2);
     apply(&mut map, &change, 5).unwrap();
     advance(&mut map);
-    assert!(map.groups.iter().all(|group| group.seats.len() == 2 && group.leaving.len() == 1));
+    assert!(map.groups.iter().all(|group| group.replicas.len() == 2 && group.leaving.len() == 1));
     let change = plan(&map, members(&[1, 4]), 2);
     apply(&mut map, &change, 6).unwrap();
     join(&mut map, &NodeId("n4".into()));
@@ -433,7 +434,7 @@ fn a_group_that_shrinks_to_two_of_which_one_is_lost_takes_another_one_in() {
     let moving: Vec<_> = map.all_groups().filter(|(_, group)| !group.joining.is_empty()).collect();
     assert_eq!(moving.len(), 2, "as many as a node may receive");
     for (_, group) in moving {
-        let nodes: Vec<&str> = group.seats.iter().map(|seat| seat.node.0.as_str()).collect();
+        let nodes: Vec<&str> = group.replicas.iter().map(|replica| replica.node.0.as_str()).collect();
         assert_eq!((nodes, group.leaving.len()), (vec!["n1", "n4"], 2), "{group:?}");
     }
     settle(&mut map, &mut Rng::new(4));

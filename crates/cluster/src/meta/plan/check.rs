@@ -10,7 +10,7 @@ use crate::meta::partitions_named;
 use crate::meta::zones::ZoneLoss;
 use crate::sort;
 use ringfort_resp::counted;
-use ringfort_ring::{NodeId, Placement, Seats};
+use ringfort_ring::{NodeId, Placement, ReplicaSet};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::MapGroup;
 
@@ -54,7 +54,7 @@ pub(super) fn majorities(
     map: &ClusterMap,
     observed: &ObservedCluster,
     next: &Placement,
-    meta: &Seats,
+    meta: &ReplicaSet,
 ) -> Vec<Refusal> {
     let nothing = ObservedGroup::default();
     let mut lacks = Vec::new();
@@ -74,10 +74,10 @@ pub(super) fn majorities(
 }
 
 /// Refuses the plan if a group would have replicas only on drained nodes, which must not lead.
-pub(super) fn drained(map: &ClusterMap, next: &Placement, meta: &Seats) -> Option<Refusal> {
+pub(super) fn drained(map: &ClusterMap, next: &Placement, meta: &ReplicaSet) -> Option<Refusal> {
     let is_drained = |id: &NodeId| map.node(id).is_some_and(|node| node.is_drained);
-    let is_alone = |seats: &Seats| seats.replicas.iter().all(is_drained);
-    let ids = (0..).zip(&next.partitions).filter(|(_, seats)| is_alone(seats)).map(|(id, _)| id);
+    let is_alone = |replica_set: &ReplicaSet| replica_set.replicas.iter().all(is_drained);
+    let ids = (0..).zip(&next.partitions).filter(|(_, replica_set)| is_alone(replica_set)).map(|(id, _)| id);
     let ids: Vec<u16> = ids.collect();
     let what = match (ids.is_empty(), is_alone(meta)) {
         (true, false) => return None,
@@ -101,14 +101,14 @@ fn lacks_majority(
     observed: &ObservedCluster,
     group: &ObservedGroup,
     mapped: &MapGroup,
-    next: &Seats,
+    next: &ReplicaSet,
 ) -> Option<Lack> {
     let aim = aim_of(mapped);
     if aim.replicas == next.replicas {
         return None;
     }
     // A group that has yet to grow, as after a recovery, needs no vote from the nodes that it waits for.
-    let now = if mapped.seats.len() < aim.replicas.len() { mapped.placed() } else { aim };
+    let now = if mapped.replicas.len() < aim.replicas.len() { mapped.placed() } else { aim };
     let names = |ids: Vec<&NodeId>| ids.iter().map(|id| id.0.as_str()).collect::<Vec<_>>().join(", ");
     let is_up = |id: &NodeId| observed.nodes.get(id).is_some_and(|node| node.is_up);
     let live = now.replicas.iter().filter(|id| group.live.contains(*id)).count();

@@ -154,15 +154,15 @@ fn seeder<'a>(
 
 fn loads<'a>(observed: &ObservedCluster, placement: &'a Placement) -> BTreeMap<&'a NodeId, Load> {
     let mut loads: BTreeMap<&NodeId, Load> = BTreeMap::new();
-    for (partition, seats) in (0..).map(PartitionId).zip(&placement.partitions) {
+    for (partition, replica_set) in (0..).map(PartitionId).zip(&placement.partitions) {
         let (keys, bytes) = of(observed, partition).map_or((0, 0), |group| (group.keys, group.bytes));
-        for id in &seats.replicas {
+        for id in &replica_set.replicas {
             let load = loads.entry(id).or_default();
             load.replicas += 1;
             load.keys += keys;
             load.bytes += bytes;
         }
-        loads.entry(&seats.leader).or_default().leaders += 1;
+        loads.entry(&replica_set.leader).or_default().leaders += 1;
     }
     loads
 }
@@ -178,9 +178,9 @@ pub(super) fn cost(
     let received = || moves.iter().filter(|m| m.to.is_some()).filter_map(|m| of(observed, m.partition));
     let keys: u64 = received().map(|group| group.keys).sum();
     let copies: u64 = nodes.iter().map(|node| node.after.keys).sum();
-    let leads = |(partition, seats): (PartitionId, &ringfort_ring::Seats)| {
+    let leads = |(partition, replica_set): (PartitionId, &ringfort_ring::ReplicaSet)| {
         let leader = of(observed, partition).and_then(|group| group.leader.as_ref());
-        leader.is_some_and(|leader| *leader != seats.leader)
+        leader.is_some_and(|leader| *leader != replica_set.leader)
     };
     let handovers = (0..).map(PartitionId).zip(&next.partitions).filter(|row| leads(*row)).count();
     Cost {

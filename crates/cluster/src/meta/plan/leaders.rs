@@ -4,7 +4,7 @@ use super::{Difference, ObservedCluster, Wanted};
 use crate::meta::drain::deputize;
 use crate::meta::leaders::Succession;
 use crate::meta::partitions_named;
-use ringfort_ring::{Placement, Seats};
+use ringfort_ring::{Placement, ReplicaSet};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::LeaderPreference;
 
@@ -21,9 +21,9 @@ pub(super) fn led(
     let mut map = members.settled(map, placement);
     map.change_leader_preference(|old| old.clone_from(preference));
     deputize(&mut map);
-    let seats =
-        map.groups.iter().map(|group| Seats { leader: group.wanted_leader().clone(), ..group.placed() });
-    Placement { partitions: seats.collect() }
+    let replicas =
+        map.groups.iter().map(|group| ReplicaSet { leader: group.wanted_leader().clone(), ..group.placed() });
+    Placement { partitions: replicas.collect() }
 }
 
 /// The change of the key, or the end of the exceptions that `ringfort transfer` has made.

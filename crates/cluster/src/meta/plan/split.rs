@@ -214,7 +214,7 @@ fn check_health(
     let starting = listed(members().filter(|id| !rooms.contains_key(id)));
     let groups = (0..).zip(map.groups.iter().zip(&observed.partitions));
     let behind =
-        groups.filter(|(_, (group, seen))| group.seats.iter().any(|it| !seen.live.contains(&it.node)));
+        groups.filter(|(_, (group, seen))| group.replicas.iter().any(|it| !seen.live.contains(&it.node)));
     let behind: Vec<u16> = behind.map(|(partition, _)| partition).collect();
     let (why, may_pass) = if let Some(silent) = silent {
         let cure = format!("start every node, or first remove it with partitions = {}", map.partitions.get());

@@ -4,18 +4,18 @@ mod time;
 
 use super::*;
 use crate::samples::{add, observe, sample_map};
-use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
+use ringfort_wire::map::{MapGroup, MapNode, MapReplica};
 
 fn id(n: usize) -> NodeId {
     NodeId(format!("n{n}"))
 }
 
-fn seated(seats: &Seats, next_replica: &mut u64) -> MapGroup {
-    let seat = |node: &NodeId| {
+fn placed(replica_set: &ReplicaSet, next_replica: &mut u64) -> MapGroup {
+    let mapped = |node: &NodeId| {
         *next_replica += 1;
-        MapSeat { node: node.clone(), replica: *next_replica - 1 }
+        MapReplica { node: node.clone(), id: *next_replica - 1 }
     };
-    MapGroup::new(seats.replicas.iter().map(seat).collect(), seats.leader.clone())
+    MapGroup::new(replica_set.replicas.iter().map(mapped).collect(), replica_set.leader.clone())
 }
 
 /// Returns the map after the plan has been carried out.
@@ -41,8 +41,9 @@ fn done(map: &ClusterMap, wanted: &Wanted, plan: &Plan) -> ClusterMap {
     map.nodes = wanted.nodes.iter().map(node).collect();
     map.replicas = wanted.replicas;
     map.moving = wanted.moving;
-    map.meta = seated(&plan.meta, &mut map.next_replica);
-    map.groups = plan.placement.partitions.iter().map(|seats| seated(seats, &mut map.next_replica)).collect();
+    map.meta = placed(&plan.meta, &mut map.next_replica);
+    map.groups =
+        plan.placement.partitions.iter().map(|replicas| placed(replicas, &mut map.next_replica)).collect();
     map.epoch += 1;
     map
 }
@@ -88,10 +89,13 @@ fn check(map: &ClusterMap, wanted: &Wanted, plan: &Plan, at: &str) {
         assert_eq!(node.before.replicas + received - given, node.after.replicas, "{at}: {node:?}");
         assert_eq!(received, node.receives, "{at}");
     }
-    for seats in next.partitions.iter().chain([&plan.meta]) {
-        assert!(seats.replicas.is_sorted_by(|a, b| a < b), "{at}: distinct and ordered: {seats:?}");
-        assert!(seats.replicas.contains(&seats.leader), "{at}");
-        assert!(seats.replicas.iter().all(|id| wanted.nodes.contains_key(id)), "{at}");
+    for replica_set in next.partitions.iter().chain([&plan.meta]) {
+        assert!(
+            replica_set.replicas.is_sorted_by(|a, b| a < b),
+            "{at}: distinct and ordered: {replica_set:?}"
+        );
+        assert!(replica_set.replicas.contains(&replica_set.leader), "{at}");
+        assert!(replica_set.replicas.iter().all(|id| wanted.nodes.contains_key(id)), "{at}");
     }
     let meta = match wanted.nodes.len() {
         0..3 => 1,
@@ -199,7 +203,7 @@ fn adding_a_node_and_removing_it_again_moves_what_it_holds_twice() {
 fn a_leader_that_an_operator_chose_stays_until_nodes_change() {
     let mut map = sample_map();
     let transferred = map.groups[7].leader.clone();
-    let chosen = map.groups[7].seats.iter().map(|s| &s.node).find(|node| **node != transferred).cloned();
+    let chosen = map.groups[7].replicas.iter().map(|s| &s.node).find(|node| **node != transferred).cloned();
     map.groups[7].leader = chosen.expect("three replicas");
     let same = Wanted::of_map(&map);
     assert!(planned(&map, &same).is_empty());
@@ -444,12 +448,12 @@ fn time_is_that_of_the_node_with_most_to_do() {
 fn the_meta_group_spreads_over_zones_and_leaves_drained_nodes() {
     let spec = |n: usize, weight, zone: &str| NodeSpec { id: id(n), weight, zone: zone.to_owned() };
     let zoned = [spec(1, 1, "a"), spec(2, 1, "a"), spec(3, 1, "b"), spec(4, 1, "c")];
-    let seats = meta_seats(None, &zoned, 3);
-    assert_eq!((seats.replicas, seats.leader), (vec![id(1), id(3), id(4)], id(1)));
+    let replica_set = meta_replicas(None, &zoned, 3);
+    assert_eq!((replica_set.replicas, replica_set.leader), (vec![id(1), id(3), id(4)], id(1)));
     let plain: Vec<NodeSpec> = (1..=7).map(|n| spec(n, u32::from(n != 5), "")).collect();
-    let now = Seats { replicas: vec![id(4), id(5), id(6)], leader: id(6) };
-    let seats = meta_seats(Some(&now), &plain, 3);
-    assert_eq!((seats.replicas, seats.leader), (vec![id(1), id(2), id(3), id(4), id(6)], id(6)));
-    assert_eq!(meta_seats(Some(&now), &plain[..2], 3).replicas, [id(1)]);
-    assert_eq!(meta_seats(Some(&now), &plain[3..6], 3).replicas, [id(4), id(5), id(6)], "all are needed");
+    let now = ReplicaSet { replicas: vec![id(4), id(5), id(6)], leader: id(6) };
+    let replica_set = meta_replicas(Some(&now), &plain, 3);
+    assert_eq!((replica_set.replicas, replica_set.leader), (vec![id(1), id(2), id(3), id(4), id(6)], id(6)));
+    assert_eq!(meta_replicas(Some(&now), &plain[..2], 3).replicas, [id(1)]);
+    assert_eq!(meta_replicas(Some(&now), &plain[3..6], 3).replicas, [id(4), id(5), id(6)], "all are needed");
 }

@@ -64,7 +64,7 @@ fn finish_moves(map: &mut ClusterMap) {
             return;
         }
         let joining = map.all_groups().map(|(id, group)| (id.0, group.joining.clone())).collect();
-        let leaving = |group: &MapGroup| group.leaving.iter().map(|seat| seat.replica).collect();
+        let leaving = |group: &MapGroup| group.leaving.iter().map(|replica| replica.id).collect();
         let leaving = map.all_groups().map(|(id, group)| (id.0, leaving(group))).collect();
         assert!(commit(map, &MetaChange::Arrived(joining)) && commit(map, &MetaChange::Left(leaving)));
     }
@@ -144,10 +144,9 @@ fn each_attempt_ends_once() {
 }
 
 #[test]
-fn an_operation_that_touches_a_seat_cancels_the_attempt() {
+fn an_operation_that_touches_a_replica_cancels_the_attempt() {
     let old = sample_map();
-    let aside =
-        MapQuarantine { replica: old.groups[2].seats[0].replica, is_suspect: true, term: 1, index: 1 };
+    let aside = MapQuarantine { replica: old.groups[2].replicas[0].id, is_suspect: true, term: 1, index: 1 };
     let fsync = DurabilityStep::Request { fsync: true, planned_epoch: old.planned_epoch };
     for (change, reason) in [
         (MetaChange::Aside(vec![QuarantineReport { group: 3, incarnation: 1, aside }]), "partition 2 are"),

@@ -32,8 +32,8 @@ fn any_survivors_restart_every_group_and_get_the_placement_back() {
         let mut map = ClusterMap::from_json(&first_map(&old, &survivors, 2, 0).unwrap().to_json()).unwrap();
         for partition in 0..map.groups.len() {
             if succession::is_stopped(&map.groups[partition]) {
-                for seat in map.groups[partition].seats.clone() {
-                    report(&mut map, partition, &seat.node, 7);
+                for replica in map.groups[partition].replicas.clone() {
+                    report(&mut map, partition, &replica.node, 7);
                 }
             }
             let is_empty = map.groups[partition].recovery.as_ref().unwrap().from.is_none();
@@ -47,7 +47,7 @@ fn any_survivors_restart_every_group_and_get_the_placement_back() {
                 map.all_groups().map(|(id, group)| (id.0, ids(group))).collect()
             };
             let arrived = listed(|group| [group.founders(), group.joining.clone()].concat());
-            let gone = listed(|group| group.leaving.iter().map(|seat| seat.replica).collect());
+            let gone = listed(|group| group.leaving.iter().map(|replica| replica.id).collect());
             moves::arrived(&mut map, &arrived);
             replace::left(&mut map, &gone);
             moves::advance(&mut map);
@@ -63,7 +63,7 @@ fn a_partition_waits_for_all_survivors_and_restarts_from_the_newest_log() {
     report(&mut map, 0, &node(2), 9);
     // A leader that has not seen the new map yet asks for a replacement, which would delete the newest log.
     let newest = map.groups[0].replica_on(&node(2)).unwrap();
-    recover::reseat(&mut map, &[(1, newest)]);
+    recover::replace_replicas(&mut map, &[(1, newest)]);
     assert_eq!(source(&map), None);
     report(&mut map, 0, &node(1), 8);
     assert_eq!(source(&map), Some(node(2)));

@@ -158,7 +158,7 @@ impl Group {
             return;
         };
         followers.retain(|report| report.replica != replica);
-        let budget = self.seats.node_of(replica).and_then(|node| account.budget_of(node));
+        let budget = self.replicas.node_of(replica).and_then(|node| account.budget_of(node));
         if let Some((budget, other_bytes)) =
             budget.zip(figure.checked_sub(1)).filter(|_| self.raft.is_leader())
         {

@@ -36,7 +36,7 @@ fn a_leader_that_is_to_leave_does_not_keep_writes_waiting_for_one_without_room()
     trio.full.push(2);
     trio.write(1, 1, &[b"k", b"v"], Command::Set);
     trio.settle();
-    trio.groups.iter_mut().for_each(|group| group.set_seats(seats(2, &[2])));
+    trio.groups.iter_mut().for_each(|group| group.set_replicas(replicas(2, &[2])));
     let mut waiting = 0;
     for _ in 0..2 * RETURN_TICKS {
         trio.tick(1);
@@ -157,7 +157,7 @@ fn a_leader_leaves_only_for_a_better_grade() {
 fn a_drained_leader_hands_over_to_a_slow_replica_for_good() {
     let mut trio = Trio::new();
     for group in &mut trio.groups {
-        group.set_seats(Seats { preferred: 2, drained: vec![1], ..group.seats.clone() });
+        group.set_replicas(MappedReplicas { preferred: 2, drained: vec![1], ..group.replicas.clone() });
     }
     let term = trio.groups[0].raft().term();
     assert_eq!(trio.leader_with([Fitness::Fit, Fitness::Slow, Fitness::Slow], 3 * RETURN_TICKS), 1);

@@ -3,12 +3,12 @@
 use super::*;
 
 #[test]
-fn a_new_replica_takes_the_seat_of_a_lost_one() {
+fn a_new_replica_takes_the_place_of_a_lost_one() {
     let mut trio = Trio::new();
     trio.write(1, 1, &[b"k", b"v"], Command::Set);
     trio.settle();
     trio.cut = vec![3];
-    trio.reseat();
+    trio.replace_replica();
     trio.tick(20);
     assert_eq!(
         (trio.voters(1), trio.voters(2), trio.voters(4)),
@@ -29,7 +29,7 @@ fn a_new_replica_takes_the_seat_of_a_lost_one() {
 fn a_replacement_is_done_only_when_an_entry_after_it_is_committed() {
     let mut trio = Trio::new();
     trio.cut = vec![3];
-    trio.reseat();
+    trio.replace_replica();
     while trio.voters(1) != [1, 2, 4] || trio.groups[0].raft().membership().is_joint() {
         trio.tick(1);
     }
@@ -48,7 +48,7 @@ fn a_replacement_is_done_only_when_an_entry_after_it_is_committed() {
 #[test]
 fn a_silent_learner_changes_nothing_for_the_others() {
     let mut trio = Trio::new();
-    trio.reseat();
+    trio.replace_replica();
     trio.cut = vec![4];
     trio.tick(200);
     assert_eq!(trio.voters(1), [1, 2, 3]);
@@ -63,11 +63,11 @@ fn a_silent_learner_changes_nothing_for_the_others() {
 #[test]
 fn a_new_leader_continues_a_change_that_its_predecessor_started() {
     let mut trio = Trio::new();
-    trio.reseat();
+    trio.replace_replica();
     // Interrupt the change after each number of ticks: with a learner, in the joint configuration, and after it.
     for ticks in 1..12 {
         let mut trio = Trio::new();
-        trio.reseat();
+        trio.replace_replica();
         trio.tick(ticks);
         trio.cut = vec![1];
         trio.tick(3 * ELECTION_TICKS_MAX);

@@ -118,12 +118,12 @@ fn a_returned_leader_has_nothing_that_was_never_acknowledged() {
 fn an_entry_has_the_level_of_the_cluster_and_one_that_is_not_known_stops_a_replica() {
     let mut trio = Trio::new();
     let levels = |trio: &Trio| trio.groups.iter().map(|group| group.machine().level()).collect::<Vec<_>>();
-    trio.groups.iter_mut().for_each(|group| group.seats.level = 10);
+    trio.groups.iter_mut().for_each(|group| group.replicas.level = 10);
     trio.write(1, 1, &[b"k", b"v"], Command::Set);
     trio.tick(2 * HEARTBEAT_TICKS);
     assert_eq!(levels(&trio), [10, 10, 10], "whatever this version knows");
     // Only the leader knows that the level was raised.
-    trio.groups[0].set_seats(Seats { level: 11, ..seats(2, &[1, 2, 3]) });
+    trio.groups[0].set_replicas(MappedReplicas { level: 11, ..replicas(2, &[1, 2, 3]) });
     trio.write(1, 2, &[b"k", b"v"], Command::Set);
     trio.tick(2 * HEARTBEAT_TICKS);
     assert_eq!(levels(&trio), [11, 11, 11]);

@@ -46,8 +46,9 @@ impl<'a> Announced<'a> {
                 }));
             }
             for (partition, group) in real.partitions.iter().zip(&mut map.groups) {
-                let seated = group.seats.iter_mut().chain(&mut group.leaving).map(|seat| &mut seat.node);
-                for node in seated.chain([&mut group.leader]).chain(&mut group.deputy) {
+                let placed =
+                    group.replicas.iter_mut().chain(&mut group.leaving).map(|replica| &mut replica.node);
+                for node in placed.chain([&mut group.leader]).chain(&mut group.deputy) {
                     *node = owner(node, partition);
                 }
             }

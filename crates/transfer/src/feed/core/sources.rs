@@ -229,7 +229,8 @@ fn replicas(map: &ClusterMap, position: Position) -> Vec<&NodeId> {
     let Some(group) = map.groups.get(usize::from(position.partition.0) * map.groups.len() / count) else {
         return Vec::new();
     };
-    let mut nodes: Vec<_> = group.seats.iter().chain(&group.leaving).map(|seat| &seat.node).collect();
+    let mut nodes: Vec<_> =
+        group.replicas.iter().chain(&group.leaving).map(|replica| &replica.node).collect();
     sort::by_key(&mut nodes, |node| (**node != group.leader, *node));
     nodes.dedup();
     nodes

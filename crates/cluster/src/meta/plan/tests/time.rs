@@ -16,7 +16,7 @@ const LEAVE_MS: u64 = 150;
 /// A replica that receives its group's state.
 struct Transfer {
     group: u16,
-    seat: MapSeat,
+    replica: MapReplica,
     from: NodeId,
     begins_ms: u64,
     /// Bytes that have not been sent yet.
@@ -54,12 +54,12 @@ impl Model {
 
     fn begin(&mut self) {
         for (id, group) in self.map.all_groups() {
-            for seat in group.seats.iter().filter(|seat| group.joining.contains(&seat.replica)) {
-                if self.transfers.iter().all(|transfer| transfer.seat.replica != seat.replica) {
+            for replica in group.replicas.iter().filter(|replica| group.joining.contains(&replica.id)) {
+                if self.transfers.iter().all(|transfer| transfer.replica.id != replica.id) {
                     let bytes = if id.partition().is_some() { self.bytes } else { 0 };
                     self.transfers.push(Transfer {
                         group: id.0,
-                        seat: seat.clone(),
+                        replica: replica.clone(),
                         from: moves::seeder(group).clone(),
                         begins_ms: self.now_ms + BEGIN_MS,
                         unsent: bytes,
@@ -81,12 +81,12 @@ impl Model {
         let (mut sends, mut receives) = (BTreeMap::new(), BTreeMap::new());
         for transfer in self.transfers.iter_mut().filter(has_begun) {
             *sends.entry(transfer.from.clone()).or_insert(0) += u64::from(transfer.unsent > 0);
-            *receives.entry(transfer.seat.node.clone()).or_insert(0) += u64::from(transfer.missing > 0);
+            *receives.entry(transfer.replica.node.clone()).or_insert(0) += u64::from(transfer.missing > 0);
         }
         for transfer in self.transfers.iter_mut().filter(has_begun) {
             let sent = look / sends[&transfer.from].max(1);
             transfer.unsent = transfer.unsent.saturating_sub(sent);
-            let received = look / receives[&transfer.seat.node].max(1);
+            let received = look / receives[&transfer.replica.node].max(1);
             transfer.missing = transfer.missing.saturating_sub(received).max(transfer.unsent);
             if transfer.missing == 0 {
                 transfer.votes_ms.get_or_insert(self.now_ms + VOTE_MS);
@@ -98,12 +98,12 @@ impl Model {
         let now_ms = self.now_ms;
         let votes = |transfer: &mut Transfer| transfer.votes_ms.is_some_and(|at_ms| at_ms <= now_ms);
         for transfer in self.transfers.extract_if(.., votes) {
-            moves::arrived(&mut self.map, &[(transfer.group, vec![transfer.seat.replica])]);
+            moves::arrived(&mut self.map, &[(transfer.group, vec![transfer.replica.id])]);
             moves::advance(&mut self.map);
         }
         for (id, _) in self.leaving.extract_if(.., |(_, at_ms)| *at_ms <= now_ms) {
             let (_, group) = self.map.all_groups().find(|(group, _)| group.0 == id).expect("it is there");
-            let gone = group.leaving.iter().map(|seat| seat.replica).collect();
+            let gone = group.leaving.iter().map(|replica| replica.id).collect();
             replace::left(&mut self.map, &[(id, gone)]);
             moves::advance(&mut self.map);
         }

@@ -144,7 +144,7 @@ impl<'a> StoredReplica<'a> {
         let Some(replica) = log_of(parent)?.replica(GroupId(stored_id(parent.0, division.splits)))? else {
             return own();
         };
-        // A child that had not started has no log. If its seat has gone to a later replica, it is no member.
+        // A child that had not started has no log. If its place has gone to a later replica, it is no member.
         let found = found.filter(|found| found.mark.index == index);
         let founder = map
             .group(id)

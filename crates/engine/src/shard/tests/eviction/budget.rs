@@ -33,7 +33,7 @@ impl Nodes {
             for (replica, group) in trio.groups.iter_mut().enumerate() {
                 group.id = GroupId(p as u16 + 1);
                 group.memory = Memory::new(1, group.id);
-                group.seats.peers = (0..3).map(|n| (n as u64 + 1, node(p + n))).collect();
+                group.replicas.peers = (0..3).map(|n| (n as u64 + 1, node(p + n))).collect();
                 group.join_budget(&budgets[(p + replica) % 3]);
             }
         }

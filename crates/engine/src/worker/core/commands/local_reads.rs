@@ -53,9 +53,9 @@ pub(crate) struct LocalReads {
     has_news: bool,
     /// The time of the last turn, which is after the reads of all ready batches had arrived.
     now: Now,
-    /// Whether this node has a replica of each partition, in the map of `seats_epoch`.
-    seats: Vec<bool>,
-    seats_epoch: u64,
+    /// Whether this node has a replica of each partition, in the map of `replicas_epoch`.
+    replicas: Vec<bool>,
+    replicas_epoch: u64,
     /// Counts the work of one turn's local reads, apart from that of other reads, which they must not starve.
     work: ExecutedReads,
     requests: read_index::Requests,
@@ -142,12 +142,12 @@ impl LocalReads {
 
     /// Whether `node` has a replica of a partition.
     #[inline]
-    fn is_seated(&mut self, partition: PartitionId, map: &ClusterMap, node: &NodeId) -> bool {
-        if self.seats_epoch != map.epoch {
-            self.seats_epoch = map.epoch;
-            self.seats = map.groups.iter().map(|group| group.replica_on(node).is_some()).collect();
+    fn is_placed(&mut self, partition: PartitionId, map: &ClusterMap, node: &NodeId) -> bool {
+        if self.replicas_epoch != map.epoch {
+            self.replicas_epoch = map.epoch;
+            self.replicas = map.groups.iter().map(|group| group.replica_on(node).is_some()).collect();
         }
-        self.seats.get(usize::from(partition.0)) == Some(&true)
+        self.replicas.get(usize::from(partition.0)) == Some(&true)
     }
 
     /// Lets the open batch wait, and opens the next.
@@ -181,12 +181,12 @@ impl LocalReads {
     fn add_other_read(&mut self, cx: &Context, slot: Slot) -> bool {
         let Some(map) = &cx.ports.map else { return false };
         let partition = map.partitions.of(slot);
-        let is_seated = self.is_seated(partition, map, &cx.options.node);
-        if is_seated {
+        let is_placed = self.is_placed(partition, map, &cx.options.node);
+        if is_placed {
             self.open.reads.push(Read::Sent { partition, heard: self.crossing.heard(partition) });
             self.open.is_scattered = true;
         }
-        is_seated
+        is_placed
     }
 
     /// Answers the read with this index in the first ready batch. `args` lacks the command's name.

@@ -172,7 +172,7 @@ impl Core {
     ) {
         // The client's earlier commands may still wait for the parents.
         self.release_deferred(now);
-        let Some(children) = self.seated_children(splits) else {
+        let Some(children) = self.placed_children(splits) else {
             return self.cx.ports.reply_bytes(origin, SPLITTING);
         };
         let random = self.commands.random.next();
@@ -189,18 +189,18 @@ impl Core {
         }
     }
 
-    fn seated_children(&self, splits: u8) -> Option<Vec<PartitionId>> {
+    fn placed_children(&self, splits: u8) -> Option<Vec<PartitionId>> {
         let map = self.cx.view.map()?;
         let old = map.partitions_after(splits)?;
         let is_own = |parent: &PartitionId| {
             worker_of(GroupId::of(*parent), self.cx.shared.workers) == self.cx.options.worker
         };
-        let is_seated = |child: &PartitionId| {
+        let is_placed = |child: &PartitionId| {
             map.group(GroupId::of(*child))
                 .is_some_and(|group| group.replica_on(&self.cx.options.node).is_some())
         };
         let children = old.iter().filter(is_own).flat_map(|parent| children_of(parent, old, map.partitions));
-        Some(children.filter(is_seated).collect())
+        Some(children.filter(is_placed).collect())
     }
 }
 

@@ -183,7 +183,8 @@ impl Hubs {
         // The forwarder needs only this node for a partition that is led here, and otherwise every replica's node.
         for partition in self.forwarder.iter().flat_map(|forwarder| forwarder.partitions()) {
             let (group, is_led) = (GroupId::of(partition), cx.view.leader_of(partition) == Some(home));
-            let nodes = map.group(group).into_iter().flat_map(|group| group.peers()).map(|seat| &seat.node);
+            let nodes =
+                map.group(group).into_iter().flat_map(|group| group.peers()).map(|replica| &replica.node);
             for id in nodes.filter(|id| !is_led || *id == home) {
                 let workers = if id == home { cx.shared.workers } else { cx.peer_workers(id).max(1) };
                 wanted.insert((id.clone(), worker_of(group, workers)));

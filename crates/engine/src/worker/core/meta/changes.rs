@@ -152,7 +152,7 @@ pub(crate) fn checked(body: &[u8]) -> Result<MetaChange, Refusal> {
         | MetaChange::Arrived(_)
         | MetaChange::Left(_)
         | MetaChange::Aside(_)
-        | MetaChange::Reseat(_)
+        | MetaChange::ReplaceReplicas(_)
         | MetaChange::Here(_)
         | MetaChange::Down(_)
         | MetaChange::Split(_)

@@ -37,7 +37,7 @@ impl Meta {
                 MetaChange::Arrived(_)
                 | MetaChange::Left(_)
                 | MetaChange::Aside(_)
-                | MetaChange::Reseat(_)
+                | MetaChange::ReplaceReplicas(_)
                 | MetaChange::Lease(LeaseStep::Confirm(..) | LeaseStep::Reserve(_))
                 | MetaChange::Split(
                     SplitStep::Sealed { .. } | SplitStep::Waiting { .. } | SplitStep::Settled { .. },

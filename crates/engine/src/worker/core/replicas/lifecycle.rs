@@ -3,7 +3,7 @@
 //! A replica that has left its group must never vote again under its old id, whenever the process crashes. So it is removed in
 //! three steps, each of which waits until the one before it is durable:
 //!
-//! 1. The node stores a cluster map that no longer seats the replica.
+//! 1. The node stores a cluster map that no longer places the replica.
 //! 2. The log records the removal of the group.
 //! 3. The snapshot is deleted, and a new replica of the group may start.
 //!
@@ -69,7 +69,7 @@ impl Lifecycle {
         self.is_starting = false;
     }
 
-    /// Starts to remove a group's replica, which the map of `epoch` no longer seats.
+    /// Starts to remove a group's replica, which the map of `epoch` no longer places.
     pub(super) fn remove(&mut self, group: u16, epoch: u64) {
         self.removals.push(Removal { group, awaits_epoch: Some(epoch), write: None, keeps_snapshot: false });
     }

@@ -1,10 +1,10 @@
 //! Starts and removes replicas as the cluster map requires, and drives the membership changes of their groups.
 //!
-//! The map says which seats a group should have. The group's leader changes the Raft membership step by step
+//! The map says which places a group should have. The group's leader changes the Raft membership step by step
 //! ([`crate::shard::membership`]) and reports its progress to the meta group, which updates the map. Reports may be
 //! lost, so they are repeated until the map reflects them.
 
-use super::start::seats_of;
+use super::start::replicas_of;
 use super::{Replicas, check_diverged};
 use crate::log::{Identity, Recovered, Standing};
 use crate::shard::Group;
@@ -18,7 +18,7 @@ use ringfort_wire::{ClusterMap, GroupId, MetaChange};
 const SEEDING_MAX: usize = 2;
 
 impl Core {
-    /// Adopts a newer cluster map: updates each replica's peers, removes the replicas without a seat, and starts new
+    /// Adopts a newer cluster map: updates each replica's peers, removes the replicas without a place, and starts new
     /// ones.
     pub(in crate::worker::core) fn follow_map(&mut self) -> anyhow::Result<()> {
         self.cx.ports.map = self.cx.view.cluster_map().cloned();
@@ -30,7 +30,7 @@ impl Core {
         self.feeds.follow_map(&map, self.cx.time.ticks());
         self.storage.follow_durability(&map, self.cx.shared.kept_epoch());
         self.rounds.follow_sizes(&self.cx);
-        // If the map knows this node by another data folder, its seats belong to the replicas in that folder, and
+        // If the map knows this node by another data folder, its places belong to the replicas in that folder, and
         // running them here would let them vote twice. A node that has left the cluster just removes its replicas and
         // keeps redirecting clients. So does a node that was added again, until it has joined (store id 0).
         let own = map.node(&self.cx.options.node);
@@ -47,8 +47,8 @@ impl Core {
             let replica = group.raft().replica();
             match map.group(GroupId(id)) {
                 Some(spec) if spec.node_of(replica).is_some() => {
-                    let (seats, tiers) = seats_of(&map, &tiers, GroupId(id), spec, replica);
-                    group.set_seats(seats);
+                    let (replicas, tiers) = replicas_of(&map, &tiers, GroupId(id), spec, replica);
+                    group.set_replicas(replicas);
                     group.set_tiers(tiers);
                 }
                 _ => gone.push(id),
@@ -93,7 +93,7 @@ impl Core {
         self.storage.forget_group(&mut self.cx, id);
     }
 
-    /// Starts the replicas that the map seats on this worker and that are not running yet.
+    /// Starts the replicas that the map places on this worker and that are not running yet.
     pub(in crate::worker::core) fn start_missing(&mut self) -> anyhow::Result<()> {
         let Some(map) = &self.cx.ports.map.clone() else { return Ok(()) };
         if self.replicas.is_founding_children(&self.storage) {
@@ -108,7 +108,7 @@ impl Core {
                 if recovered.as_ref().is_some_and(|r| has_left(map, r)) {
                     self.replicas.end_replica(&self.cx, &mut self.storage, id.0)?;
                 } else {
-                    self.start_seated(map, id, recovered.as_ref())?;
+                    self.start_placed(map, id, recovered.as_ref())?;
                 }
             }
         }
@@ -151,7 +151,7 @@ impl Replicas {
         self.remove_ended(cx, storage)
     }
 
-    /// Stages the removal of ended replicas' logs, once the stored map no longer seats them. Otherwise a restart with
+    /// Stages the removal of ended replicas' logs, once the stored map no longer places them. Otherwise a restart with
     /// the older map would take such a replica for a new one, and it would vote again under its old id.
     pub(crate) fn remove_ended(&mut self, cx: &Context, storage: &mut Storage) -> anyhow::Result<()> {
         Ok(self.lifecycle.stage_removals(&mut storage.log_mut(), cx.shared.kept_epoch())?)
@@ -176,7 +176,7 @@ impl Replicas {
                 Step::Done => {
                     // Report the leaving replicas that are out of the group. A recovery that the map still awaits needs
                     // a report even if none has left.
-                    let left = spec.map_or(&[][..], |s| &s.leaving[..]).iter().map(|s| s.replica);
+                    let left = spec.map_or(&[][..], |s| &s.leaving[..]).iter().map(|s| s.id);
                     let members = group.raft().membership();
                     let left: Vec<u64> = left.filter(|&replica| !members.contains(replica)).collect();
                     let is_awaited = spec.and_then(|s| s.recovery.as_ref()).is_some_and(|r| r.is_awaited);
@@ -223,8 +223,8 @@ impl Storage {
 /// What a worker must do with a replica that it finds in its log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReplicaState {
-    /// The replica has a seat, and runs.
-    Seated,
+    /// The replica has a place, and runs.
+    Placed,
     /// The replica is quarantined: it keeps its log but does not run.
     Quarantined,
     /// The group's next incarnation starts from this replica's state.
@@ -249,7 +249,7 @@ pub(super) fn classify_replica(map: &ClusterMap, id: GroupId, identity: &Identit
         Some(group) if group.is_recovered_from(replica, incarnation) => ReplicaState::RecoverySource,
         Some(group) if standing != Standing::Active && group.counts(replica) => ReplicaState::Quarantined,
         Some(group) if standing == Standing::Active && group.node_of(replica).is_some() => {
-            ReplicaState::Seated
+            ReplicaState::Placed
         }
         // Replica ids are assigned in order. One below `next_replica` that the map does not list has been removed.
         _ if replica < map.next_replica => ReplicaState::Left,

@@ -164,14 +164,14 @@ impl Core {
     ///
     /// Quarantines the replicas that stay leaderless in a group that cannot elect a leader. Once a second it also
     /// reports quarantines that the map does not show yet, and leaders request new replicas for their groups'
-    /// quarantined seats.
+    /// quarantined places.
     pub(in crate::worker::core) fn process_quarantined(&mut self) -> anyhow::Result<()> {
         let Some(map) = self.cx.ports.map.clone() else { return Ok(()) };
         self.replicas.quarantine_founders_without_log(&self.cx, &self.storage, &map);
         self.quarantine_diverged(&map)?;
         let ticks = self.cx.time.ticks();
         let mut withdrawn = Vec::new();
-        let mut reseats = Vec::new();
+        let mut suspects_to_replace = Vec::new();
         for group in self.cx.groups.iter() {
             let id = group.id().0;
             let Some(spec) = map.group(GroupId(id)).filter(|_| id != GroupId::META.0) else { continue };
@@ -182,7 +182,7 @@ impl Core {
             // A leader that has applied an entry of its own term has a working majority, so the quarantined replicas
             // can be replaced.
             if group.raft().is_leader() && group.raft().is_own_term_applied() {
-                reseats.extend(spec.asides.iter().map(|aside| (id, aside.replica)));
+                suspects_to_replace.extend(spec.asides.iter().map(|aside| (id, aside.replica)));
             }
             let is_given_up = spec.loss_accepted_ms.is_some() || recover::lacks_majority(spec, map.rules());
             if !is_given_up || !group.raft().is_leaderless() {
@@ -208,8 +208,8 @@ impl Core {
         for chunk in reports.chunks(QUARANTINE_REPORTS_MAX) {
             self.meta.report_to_meta(&mut self.cx, &MetaChange::Aside(chunk.to_vec()));
         }
-        if !reseats.is_empty() {
-            self.meta.report_to_meta(&mut self.cx, &MetaChange::Reseat(reseats));
+        if !suspects_to_replace.is_empty() {
+            self.meta.report_to_meta(&mut self.cx, &MetaChange::ReplaceReplicas(suspects_to_replace));
         }
         self.replicas.recover_after_timeout(&mut self.cx, &mut self.meta, &map);
         Ok(())

@@ -9,7 +9,7 @@ use crate::shard::machine::PartitionMachine;
 use crate::shard::membership::Membership;
 use crate::shard::raft::Start;
 use crate::shard::rank::campaign_rank;
-use crate::shard::{Group, GroupStart, Machine, Seats};
+use crate::shard::{Group, GroupStart, Machine, MappedReplicas};
 use crate::worker::core::rounds::small_bytes;
 use crate::worker::core::storage::snapshots::Restore;
 use crate::worker::core::storage::{WRITE_RETRY_TICKS, ignore_disk_full};
@@ -17,18 +17,18 @@ use crate::worker::core::{Context, Core, Storage};
 use crate::worker::ports::worker_of;
 use ringfort_cluster::meta::leaders::{Tier, Tiers};
 use ringfort_wire::map::split::CHILD_TERM;
-use ringfort_wire::map::{MapGroup, MapSeat};
+use ringfort_wire::map::{MapGroup, MapReplica};
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeMap;
 
 impl Core {
-    /// Repairs what a crash left half done, and starts or quarantines the replicas that the stored `map` seats here.
+    /// Repairs what a crash left half done, and starts or quarantines the replicas that the stored `map` places here.
     pub(in crate::worker::core) fn start_replicas(&mut self, map: &ClusterMap) -> anyhow::Result<()> {
         self.replicas.follow_split_attempt(&mut self.cx, map);
         self.replicas.keep_parents(&mut self.cx, map, Vec::new());
         self.replicas.found_children(&self.cx, &self.storage, map)?;
         self.storage.log_mut().write()?;
-        // This leaves the parents of a split out. The map does not seat them, but their children need their files.
+        // This leaves the parents of a split out. The map does not place them, but their children need their files.
         let recovered = map.all_groups().filter_map(|(id, _)| self.storage.logged(&self.cx, id.0)).collect();
         let mut recovered = self.replicas.clear_left(&self.cx, &mut self.storage, map, recovered)?;
         quarantine_skipping(&self.cx, &self.storage, &mut recovered)?;
@@ -39,7 +39,7 @@ impl Core {
         self.storage.write_durably()?;
         let recovered = recovered.into_iter().map(|r| (r.group, r)).collect::<BTreeMap<_, _>>();
         for (id, _) in map.all_groups() {
-            self.start_seated(map, id, recovered.get(&id.0))?;
+            self.start_placed(map, id, recovered.get(&id.0))?;
         }
         self.replicas.lifecycle.finish_start();
         self.rounds.begin_replay(&mut self.cx, &self.storage, &self.replicas);
@@ -48,7 +48,7 @@ impl Core {
     }
 
     /// Starts or quarantines this worker's replica of a group, if it should have one.
-    pub(super) fn start_seated(
+    pub(super) fn start_placed(
         &mut self,
         map: &ClusterMap,
         id: GroupId,
@@ -64,16 +64,16 @@ impl Core {
         // A folder that has gone back may lack a voter altogether, and its partition has no other replica to notice that.
         if let Some(spec) =
             map.group(id).filter(|_| is_cache && self.cx.options.has_run && recovered.is_none())
-            && let Some(seat) = spec.counted().find(|seat| seat.node == self.cx.options.node)
-            && self.may_have_run(spec, seat)
+            && let Some(mapped) = spec.counted().find(|mapped| mapped.node == self.cx.options.node)
+            && self.may_have_run(spec, mapped)
         {
-            self.replicas.quarantine_without_log(id, spec, seat.replica);
+            self.replicas.quarantine_without_log(id, spec, mapped.id);
             return Ok(());
         }
         // The log decides which replica is here, because a leaving replica keeps running until the map drops it.
         let replica = match recovered {
             Some(r) if r.identity != Identity::default() => match classify_replica(map, id, &r.identity) {
-                ReplicaState::Seated => Some(r.identity.replica),
+                ReplicaState::Placed => Some(r.identity.replica),
                 // What was read from the log is durable, so these quarantines wait for no write (`Some(0)`).
                 ReplicaState::Quarantined => {
                     self.replicas.keep_quarantined(&self.cx, &self.storage, r, Some(0));
@@ -89,7 +89,7 @@ impl Core {
             _ => map.group(id).and_then(|group| group.replica_on(&self.cx.options.node)),
         };
         let Some(replica) = replica else { return Ok(()) };
-        // `spec` is `Some` only if the map seats a replica of which the log has no record.
+        // `spec` is `Some` only if the map places a replica of which the log has no record.
         let spec = map.group(id).filter(|_| recovered.is_none() && !self.replicas.lifecycle.is_log_lost());
         if spec.is_some_and(|spec| begins_empty(spec, replica)) {
             // The last incarnation may still serve under a lease, even if the key has been turned off since.
@@ -102,13 +102,13 @@ impl Core {
             return self.start_empty_incarnation(map, id, replica);
         }
         // A founder without a log has run before. Its log was removed when a map newer than the stored one gave its
-        // seat away, or the folder has gone back. The founder of a child has had its log since the split, and must never
+        // replica away, or the folder has gone back. The founder of a child has had its log since the split, and must never
         // start empty.
         let has_had_log = self.cx.options.has_run || map.splits() != 0 && id != GroupId::META;
         if spec.is_some_and(|spec| has_had_log && spec.founders().contains(&replica)) {
             ringfort_net::event!(WARN,
                 group = %id, replica,
-                "this replica has no log any more, and does not run until another one takes its seat"
+                "this replica has no log any more, and does not run until another one takes its place"
             );
             self.replicas.quarantine.founders_without_log.insert(id.0, replica);
             return Ok(());
@@ -135,16 +135,16 @@ impl Core {
     }
 
     /// Whether a replica of which the log has no record may have run all the same, in a later state of this folder.
-    fn may_have_run(&self, spec: &MapGroup, seat: &MapSeat) -> bool {
+    fn may_have_run(&self, spec: &MapGroup, replica: &MapReplica) -> bool {
         // Until the first grant, the map may be from before the start of this process.
         let may_be_outdated = self.meta.lease().awaits_first_grant();
-        if begins_empty(spec, seat.replica) {
+        if begins_empty(spec, replica.id) {
             may_be_outdated
-        } else if spec.joining.contains(&seat.replica) {
+        } else if spec.joining.contains(&replica.id) {
             may_be_outdated && self.cx.options.is_suspect
         } else {
             // A leaving or returned replica may never have started, if its move was reversed.
-            let is_voter = spec.seats.contains(seat) && !spec.is_unproven(seat.replica);
+            let is_voter = spec.replicas.contains(replica) && !spec.is_unproven(replica.id);
             is_voter || may_be_outdated || self.cx.options.is_suspect
         }
     }
@@ -249,7 +249,7 @@ impl Core {
         );
         let hard_state = recovered.map_or_else(HardState::default, |r| r.hard_state);
         drop(log);
-        let (seats, tiers) = seats_of(map, &Tiers::of(map), id, spec, replica);
+        let (replicas, tiers) = replicas_of(map, &Tiers::of(map), id, spec, replica);
         let mark_index = mark.index;
         let members = Membership::decode(&mark.conf).map_err(|e| anyhow::anyhow!("group {id}: {e}"))?;
         // A replica that is still in the term in which it was founded has supported no leader, so no lease relies on it.
@@ -260,7 +260,7 @@ impl Core {
             raft: Start {
                 group: id.0,
                 replica,
-                rank: seats.rank,
+                rank: replicas.rank,
                 membership: members.unwrap_or_else(|| Membership::founded(&spec.founders())),
                 hard_state,
                 mark_index: mark.index,
@@ -272,7 +272,7 @@ impl Core {
                 is_restart: self.cx.options.is_restart && hard_state.term > first_term,
                 limits: self.cx.options.limits,
             },
-            seats,
+            replicas,
             machine,
         };
         let reader = self.storage.entry_reader(stored_id);
@@ -347,7 +347,7 @@ impl Replicas {
 
     pub(super) fn quarantine_without_log(&mut self, id: GroupId, spec: &MapGroup, replica: u64) {
         let identity = Identity { replica, incarnation: spec.incarnation, standing: Standing::Suspect };
-        ringfort_net::event!(WARN, group = %id, replica, "this replica has no log: it is quarantined until a new one takes its seat");
+        ringfort_net::event!(WARN, group = %id, replica, "this replica has no log: it is quarantined until a new one takes its place");
         self.quarantine.insert(id.0, identity, (0, 0), Some(0));
     }
 }
@@ -369,23 +369,23 @@ fn begins_empty(spec: &MapGroup, replica: u64) -> bool {
     spec.founders() == [replica] && spec.recovery.as_ref().is_some_and(|r| r.is_awaited && r.from.is_none())
 }
 
-/// The seats of a group in the cluster map, as seen by its replica `replica`, and the tier of each replica.
-pub(super) fn seats_of(
+/// The places of a group in the cluster map, as seen by its replica `replica`, and the tier of each replica.
+pub(super) fn replicas_of(
     map: &ClusterMap,
     tiers: &Tiers,
     id: GroupId,
     spec: &MapGroup,
     replica: u64,
-) -> (Seats, Vec<(u64, Tier)>) {
-    let wanted: Vec<u64> = spec.seats.iter().map(|s| s.replica).collect();
+) -> (MappedReplicas, Vec<(u64, Tier)>) {
+    let wanted: Vec<u64> = spec.replicas.iter().map(|s| s.id).collect();
     let preferred = spec.replica_on(spec.wanted_leader()).unwrap_or(0);
     let tiers: Vec<_> =
-        spec.peers().map(|seat| (seat.replica, tiers.of_replica(id, spec, &seat.node))).collect();
-    let seats = Seats {
+        spec.peers().map(|mapped| (mapped.id, tiers.of_replica(id, spec, &mapped.node))).collect();
+    let replicas = MappedReplicas {
         epoch: map.epoch,
         level: map.feature_level,
         rank: campaign_rank(id, &wanted, preferred, &tiers, replica),
-        peers: spec.peers().map(|s| (s.replica, s.node.clone())).collect(),
+        peers: spec.peers().map(|s| (s.id, s.node.clone())).collect(),
         preferred,
         drained: tiers
             .iter()
@@ -397,5 +397,5 @@ pub(super) fn seats_of(
         returned: spec.returned.clone(),
         turned_epoch: spec.turned_epoch,
     };
-    (seats, tiers)
+    (replicas, tiers)
 }

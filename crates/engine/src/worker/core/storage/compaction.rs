@@ -285,9 +285,9 @@ fn compaction_need(cx: &Context) -> u64 {
 /// The logs of a group's replicas grow together, and under an even load those of all groups do. With one threshold, all disks
 /// would be busy with snapshots at once, and no majority would be quick.
 fn threshold_percent(map: &ClusterMap, group: &Group) -> u64 {
-    let seats = map.group(group.id()).map_or(&[][..], |spec| &spec.seats);
-    let rank = seats.iter().position(|seat| seat.replica == group.raft().replica());
-    let by_rank = rank.map_or(0, |rank| rank * SPREAD_PERCENT / seats.len());
+    let replicas = map.group(group.id()).map_or(&[][..], |spec| &spec.replicas);
+    let rank = replicas.iter().position(|replica| replica.id == group.raft().replica());
+    let by_rank = rank.map_or(0, |rank| rank * SPREAD_PERCENT / replicas.len());
     let by_group = usize::from(group.id().0) * GROUP_STEP_PERCENT;
     (100 - (by_rank + by_group) % SPREAD_PERCENT) as u64
 }

@@ -198,7 +198,7 @@ pub(crate) fn may_use_reserve(command: &[u8]) -> bool {
             // The messages of runs that are not confirmed would count as lost.
             Some(
                 Command::ScriptKeep
-                    | Command::ConfirmStamps
+                    | Command::ConfirmSequenceNumbers
                     | Command::Del
                     | Command::Unlink
                     | Command::FlushDb

@@ -30,10 +30,12 @@ impl Node {
         map.groups.truncate(16);
         map.settings.insert("notify-keyspace-events".to_owned(), "E$".to_owned());
         let (id, store_id) = (map.nodes[0].id.clone(), map.nodes[0].store_id);
-        // The meta group keeps its other seats, and so never has a leader that would supersede the maps of the tests.
+        // The meta group keeps its other replicas, and so never has a leader that would supersede the maps of the tests.
         for group in &mut map.groups {
-            *group =
-                MapGroup::new(group.peers().filter(|seat| seat.node == id).cloned().collect(), id.clone());
+            *group = MapGroup::new(
+                group.peers().filter(|replica| replica.node == id).cloned().collect(),
+                id.clone(),
+            );
         }
         let shared = Arc::new(Shared::new(id.clone(), store_id, WORKERS, 1, 7000, 100));
         shared.set_map(&map);

@@ -9,10 +9,10 @@ use ringfort_ring::NodeId;
 use ringfort_samples::sample_map;
 use ringfort_testing::MemDisk;
 use ringfort_wire::entry::OpKind;
-use ringfort_wire::map::{MapGroup, MapNode, MapRecovery, MapSeat};
+use ringfort_wire::map::{MapGroup, MapNode, MapRecovery, MapReplica};
 use std::sync::Arc;
 
-/// The group whose seats change. Its first members are only on n2 and n3.
+/// The group whose replicas change. Its first members are only on n2 and n3.
 const GROUP: GroupId = GroupId(5);
 
 fn n1() -> NodeId {
@@ -21,17 +21,17 @@ fn n1() -> NodeId {
 
 fn without_n1() -> ClusterMap {
     let mut map = sample_map();
-    map.groups[4].seats.retain(|s| s.node != n1());
+    map.groups[4].replicas.retain(|s| s.node != n1());
     map
 }
 
 /// The next epoch of `map`, in which the group has `replica` on n1, or no replica there.
 fn later(map: &ClusterMap, replica: Option<u64>) -> ClusterMap {
     let mut map = ClusterMap { epoch: map.epoch + 1, ..map.clone() };
-    let others = map.groups[4].seats.iter().filter(|s| s.node != n1()).cloned();
-    let seats = replica.map(|replica| MapSeat { node: n1(), replica }).into_iter().chain(others);
-    let seats = seats.collect();
-    map.groups[4].set_seats(seats);
+    let others = map.groups[4].replicas.iter().filter(|s| s.node != n1()).cloned();
+    let replicas = replica.map(|replica| MapReplica { node: n1(), id: replica }).into_iter().chain(others);
+    let replicas = replicas.collect();
+    map.groups[4].set_replicas(replicas);
     map.next_replica = map.next_replica.max(replica.map_or(0, |r| r + 1));
     map
 }
@@ -70,23 +70,23 @@ fn a_replica_begins_leaves_and_ends_as_the_map_says_and_after_restarts() {
     let fresh = first.next_replica;
     let mut core = start(&first, &disk, false);
     assert_eq!(replica(&core), None);
-    let seated = later(&first, Some(fresh));
-    follow(&mut core, &seated);
+    let placed = later(&first, Some(fresh));
+    follow(&mut core, &placed);
     assert_eq!(replica(&core), Some(fresh));
     let members = core.group(GROUP).unwrap().raft().membership();
     assert!(!members.contains(fresh) && members.voters.len() == 2, "the group began without it: {members:?}");
     assert!(!core.group(GROUP).unwrap().raft().is_leader());
 
-    // Restart with the map that seats the replica, and then with an older one that does not know it.
+    // Restart with the map that places the replica, and then with an older one that does not know it.
     drop(core);
-    assert_eq!(replica(&start(&seated, &disk, true)), Some(fresh));
+    assert_eq!(replica(&start(&placed, &disk, true)), Some(fresh));
     let mut core = start(&first, &disk, true);
     assert_eq!(replica(&core), None, "it waits for a map that knows it");
-    follow(&mut core, &seated);
+    follow(&mut core, &placed);
     assert_eq!(replica(&core), Some(fresh), "the same one, with its log");
 
     // The replica runs while it is leaving, and ends when the map drops it.
-    let leaving = later(&seated, None);
+    let leaving = later(&placed, None);
     follow(&mut core, &leaving);
     assert_eq!(replica(&core), Some(fresh));
     let mut gone = ClusterMap { epoch: leaving.epoch + 1, ..leaving.clone() };
@@ -98,7 +98,7 @@ fn a_replica_begins_leaves_and_ends_as_the_map_says_and_after_restarts() {
     assert!(other.storage.log().group(GROUP.0).is_none(), "its log is gone");
     drop(other);
 
-    // A new seat on the same node gets a new replica id.
+    // A new place on the same node gets a new replica id.
     let again = later(&gone, Some(gone.next_replica));
     let mut core = start(&gone, &disk, true);
     follow(&mut core, &again);
@@ -109,10 +109,10 @@ fn a_replica_begins_leaves_and_ends_as_the_map_says_and_after_restarts() {
 fn a_replica_that_was_unknown_at_the_start_and_is_forgotten_then_makes_room_for_the_next() {
     let disk = MemDisk::new();
     let first = without_n1();
-    let seated = later(&first, Some(first.next_replica));
-    drop(start(&seated, &disk, false));
+    let placed = later(&first, Some(first.next_replica));
+    drop(start(&placed, &disk, false));
     let mut core = start(&first, &disk, true);
-    let mut gone = later(&seated, None);
+    let mut gone = later(&placed, None);
     gone.groups[4].leaving.clear();
     follow(&mut core, &later(&gone, Some(gone.next_replica)));
     assert_eq!(replica(&core), Some(gone.next_replica));
@@ -122,9 +122,9 @@ fn a_replica_that_was_unknown_at_the_start_and_is_forgotten_then_makes_room_for_
 fn what_a_restart_finds_of_a_forgotten_replica_is_removed() {
     let disk = MemDisk::new();
     let first = without_n1();
-    let seated = later(&first, Some(first.next_replica));
-    drop(start(&seated, &disk, false));
-    let mut gone = later(&seated, None);
+    let placed = later(&first, Some(first.next_replica));
+    drop(start(&placed, &disk, false));
+    let mut gone = later(&placed, None);
     gone.groups[4].leaving.clear();
     let core = start(&gone, &disk, true);
     assert_eq!(replica(&core), None);
@@ -139,7 +139,7 @@ fn a_node_that_left_and_rejoins_starts_afresh_with_its_folder() {
     let own = map.node(&n1()).unwrap().store_id;
     let mut again = ClusterMap { epoch: map.epoch + 7, ..map };
     let groups = std::iter::once(&mut again.meta).chain(&mut again.groups);
-    groups.for_each(|group| group.seats.retain(|seat| seat.node != n1()));
+    groups.for_each(|group| group.replicas.retain(|mapped| mapped.node != n1()));
     again.nodes.iter_mut().filter(|n| n.id == n1()).for_each(|n| n.store_id = 0);
     follow(&mut core, &again);
     assert_eq!((replica(&core), core.storage.log().group(GROUP.0).is_some()), (None, false));
@@ -169,8 +169,8 @@ fn a_node_that_left_the_cluster_ends_its_replicas_and_keeps_running() {
     let mut without = ClusterMap { epoch: map.epoch + 1, ..map };
     without.nodes.retain(|node| node.id != n1());
     for group in core::iter::once(&mut without.meta).chain(&mut without.groups) {
-        group.seats.retain(|seat| seat.node != n1());
-        group.leader = group.seats[0].node.clone();
+        group.replicas.retain(|replica| replica.node != n1());
+        group.leader = group.replicas[0].node.clone();
     }
     follow(&mut core, &without);
     assert_eq!(core.groups().count(), 0);
@@ -214,9 +214,9 @@ fn write_entries(core: &Core) {
 /// The map after all replicas of the group were quarantined, with the longest log on n1.
 fn next_incarnation(map: &ClusterMap) -> ClusterMap {
     let mut map = map.clone();
-    for seat in map.groups[4].seats.clone() {
-        let index = if seat.node == n1() { 2 } else { 1 };
-        let aside = ringfort_cluster::meta::recover::quarantine_report(seat.replica, true, (1, index));
+    for replica in map.groups[4].replicas.clone() {
+        let index = if replica.node == n1() { 2 } else { 1 };
+        let aside = ringfort_cluster::meta::recover::quarantine_report(replica.id, true, (1, index));
         let report =
             ringfort_wire::QuarantineReport { group: GROUP.0, incarnation: map.groups[4].incarnation, aside };
         ringfort_cluster::meta::recover::record_quarantined(&mut map, &[report], 1);
@@ -232,11 +232,11 @@ fn a_leaving_leader_of_the_meta_group_receives_reports_as_well() {
     map.nodes.push(receiver);
     let mut core = start(&map, &MemDisk::new(), false);
     map.epoch += 1;
-    let mut seats = map.meta.seats.clone();
-    let leader = std::mem::replace(&mut seats[1].node, NodeId("n4".into()));
-    seats[1].replica = map.next_replica;
+    let mut replicas = map.meta.replicas.clone();
+    let leader = std::mem::replace(&mut replicas[1].node, NodeId("n4".into()));
+    replicas[1].id = map.next_replica;
     map.next_replica += 1;
-    map.meta.set_seats(seats);
+    map.meta.set_replicas(replicas);
     follow(&mut core, &map);
     core.cx.ports.peers.flush(false, |_, _, _| {});
     core.meta.report_to_meta(&mut core.cx, &MetaChange::Left(vec![(3, vec![8])]));
@@ -246,7 +246,7 @@ fn a_leaving_leader_of_the_meta_group_receives_reports_as_well() {
 }
 
 #[test]
-fn a_suspect_replica_does_not_run_until_a_new_one_has_its_seat() {
+fn a_suspect_replica_does_not_run_until_a_new_one_has_its_place() {
     let disk = MemDisk::new();
     let map = sample_map();
     let core = start(&map, &disk, false);
@@ -256,14 +256,14 @@ fn a_suspect_replica_does_not_run_until_a_new_one_has_its_seat() {
     assert!(core.group(GroupId::META).is_some(), "the meta group syncs everything first");
     let mut core = again(core, &map, &disk, false);
     assert!(is_quarantined(&core), "no restart forgets it");
-    let mut reseated = map.clone();
+    let mut replaced = map.clone();
     let aside = ringfort_cluster::meta::recover::quarantine_report(old, true, (0, 0));
     let report = ringfort_wire::QuarantineReport { group: GROUP.0, incarnation: 1, aside };
-    ringfort_cluster::meta::recover::record_quarantined(&mut reseated, &[report], 1);
-    follow(&mut core, &reseated);
+    ringfort_cluster::meta::recover::record_quarantined(&mut replaced, &[report], 1);
+    follow(&mut core, &replaced);
     assert!(is_quarantined(&core));
-    ringfort_cluster::meta::recover::reseat(&mut reseated, &[(GROUP.0, old)]);
-    follow(&mut core, &reseated);
+    ringfort_cluster::meta::recover::replace_replicas(&mut replaced, &[(GROUP.0, old)]);
+    follow(&mut core, &replaced);
     assert_eq!(replica(&core), Some(map.next_replica));
     assert_eq!(core.group(GROUP).unwrap().raft().last_index(), 0, "it begins with nothing");
     assert!(!core.replicas.quarantine.contains(GROUP.0));
@@ -326,14 +326,14 @@ fn a_later_replica_that_ended_does_not_run_again_under_the_older_map_that_was_ke
     let first = without_n1();
     let fresh = first.next_replica;
     let mut core = start(&first, &disk, false);
-    let seated = later(&first, Some(fresh));
-    follow(&mut core, &seated);
+    let placed = later(&first, Some(fresh));
+    follow(&mut core, &placed);
     assert_eq!(replica(&core), Some(fresh));
-    let mut without = later(&seated, None);
+    let mut without = later(&placed, None);
     without.groups[4].leaving.clear();
     follow(&mut core, &without);
     assert_eq!(replica(&core), None);
-    let mut core = again(core, &seated, &disk, false);
+    let mut core = again(core, &placed, &disk, false);
     assert_eq!(replica(&core), None, "it has forgotten what it promised");
     follow(&mut core, &later(&without, Some(fresh + 1)));
     assert_eq!(replica(&core), Some(fresh + 1));
@@ -343,18 +343,18 @@ fn a_later_replica_that_ended_does_not_run_again_under_the_older_map_that_was_ke
 fn the_log_of_a_replica_that_ended_stays_until_no_start_can_take_it_for_a_new_one() {
     let disk = MemDisk::new();
     let first = without_n1();
-    let seated = later(&first, Some(first.next_replica));
-    let mut without = later(&seated, None);
+    let placed = later(&first, Some(first.next_replica));
+    let mut without = later(&placed, None);
     without.groups[4].leaving.clear();
     let mut core = start(&first, &disk, false);
-    follow_unkept(&mut core, &seated);
-    let promise = crate::log::HardState { term: 7, vote: seated.next_replica, commit: 0 };
+    follow_unkept(&mut core, &placed);
+    let promise = crate::log::HardState { term: 7, vote: placed.next_replica, commit: 0 };
     core.storage.log_mut().stage_hard_state(GROUP.0, &promise).unwrap();
     follow_unkept(&mut core, &without);
     assert_eq!(replica(&core), None);
-    // Restart with a map from before the replica existed. A lagging node then sends the map that seats it.
+    // Restart with a map from before the replica existed. A lagging node then sends the map that places it.
     let mut core = again(core, &first, &disk, false);
-    follow_unkept(&mut core, &seated);
+    follow_unkept(&mut core, &placed);
     let term = core.group(GROUP).expect("it goes on").raft().term();
     assert_eq!((replica(&core), term), (Some(first.next_replica), 7), "it knows what it promised");
     follow_unkept(&mut core, &without);
@@ -420,16 +420,16 @@ fn start_with(options: WorkerOptions, map: &ClusterMap, disk: &MemDisk) -> Core 
 fn the_others_begin_with_nothing_and_frames_of_the_old_incarnation_are_void() {
     let disk = MemDisk::new();
     let mut map = sample_map();
-    let seats = &mut map.groups[4].seats;
-    seats.iter_mut().filter(|seat| seat.node == n1()).for_each(|seat| seat.replica += 1000);
+    let replicas = &mut map.groups[4].replicas;
+    replicas.iter_mut().filter(|mapped| mapped.node == n1()).for_each(|mapped| mapped.id += 1000);
     map.next_replica += 1000;
     let mut core = start(&map, &disk, false);
     write_entries(&core);
     core = again(core, &map, &disk, true);
     let mut next = map.clone();
-    for seat in map.groups[4].seats.clone() {
-        let index = if seat.node == n1() { 2 } else { 3 };
-        let aside = ringfort_cluster::meta::recover::quarantine_report(seat.replica, true, (1, index));
+    for mapped in map.groups[4].replicas.clone() {
+        let index = if mapped.node == n1() { 2 } else { 3 };
+        let aside = ringfort_cluster::meta::recover::quarantine_report(mapped.id, true, (1, index));
         let report = ringfort_wire::QuarantineReport { group: GROUP.0, incarnation: 1, aside };
         ringfort_cluster::meta::recover::record_quarantined(&mut next, &[report], 1);
     }
@@ -459,8 +459,8 @@ fn a_lost_log_is_no_beginning() {
     drop(start(&map, &MemDisk::new(), false));
     let store_id = map.node(&n1()).unwrap().store_id;
     let shared = Arc::new(Shared::new(n1(), store_id, 1, 1, 7000, 10));
-    let seated = later(&without_n1(), Some(map.next_replica));
-    for map in [&map, &seated] {
+    let placed = later(&without_n1(), Some(map.next_replica));
+    for map in [&map, &placed] {
         let options = start(map, &MemDisk::new(), false).cx.options;
         let options = WorkerOptions { has_run: true, ..options };
         let error = Core::new(options, Arc::clone(&shared), map, Arc::new(MemDisk::new())).unwrap_err();
@@ -473,7 +473,7 @@ fn a_group_that_restarts_empty_waits_for_room_on_a_full_disk() {
     let first = without_n1();
     let mut next = later(&first, Some(first.next_replica));
     let group = &mut next.groups[4];
-    *group = MapGroup::new(vec![MapSeat { node: n1(), replica: first.next_replica }], n1());
+    *group = MapGroup::new(vec![MapReplica { node: n1(), id: first.next_replica }], n1());
     group.incarnation = 2;
     group.recovery = Some(MapRecovery {
         at_ms: 1,

@@ -92,15 +92,15 @@ impl Replicas {
             }
             let (stored, children) = (stored_id(id.0, cx.splits), &mut self.split.children);
             let founders = spec.founders();
-            let founder = spec.counted().find(|seat| seat.node == *node && founders.contains(&seat.replica));
+            let founder = spec.counted().find(|mapped| mapped.node == *node && founders.contains(&mapped.id));
             let is_unsaved = match (parents.map(|parents| parents.incarnation), log.group(stored), founder) {
                 (Some(incarnation), Some(found), _) => found.mark.index == first_index(incarnation),
-                (Some(incarnation), None, Some(seat)) if spec.incarnation == incarnation => {
+                (Some(incarnation), None, Some(mapped)) if spec.incarnation == incarnation => {
                     let (index, conf) =
                         (first_index(incarnation), Membership::founded(&founders).encode().into());
                     log.stage_identity(
                         stored,
-                        &Identity { replica: seat.replica, incarnation, standing: Standing::Active },
+                        &Identity { replica: mapped.id, incarnation, standing: Standing::Active },
                     )?;
                     log.stage_mark(stored, &SnapshotPoint { index, term: CHILD_TERM, conf }, false)?;
                     log.stage_hard_state(stored, &HardState { term: CHILD_TERM, vote: 0, commit: index })?;

@@ -126,7 +126,7 @@ fn request_in_all(cx: &mut Context, request: impl Fn(&mut Group) -> bool) {
     }
 }
 
-/// The partitions that have a seat on this worker whose replica does not run, has not applied the seal `number`, or
+/// The partitions that have a place on this worker whose replica does not run, has not applied the seal `number`, or
 /// must finish a read first.
 fn unsealed(cx: &Context, number: u64) -> impl Iterator<Item = u16> {
     let all = cx.ports.map.iter().flat_map(|map| map.all_groups());
