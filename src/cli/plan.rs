@@ -407,7 +407,7 @@ fn refused(file: &Path, refusals: Vec<Refusal>) -> anyhow::Error {
 
 /// Parses a reply to `RINGFORT MAP` and fetches the status of the nodes in that map.
 pub(super) fn with_status(json: serde_json::Value) -> anyhow::Result<(ClusterMap, Status)> {
-    let map = ClusterMap::from_json(json.to_string().as_bytes()).map_err(anyhow::Error::msg)?;
+    let map = ClusterMap::from_json(json.to_string().as_bytes())?;
     let status = fetch_status_of(&json)?;
     // A proxy answers with its cached map even if every node is down.
     let is_alive = status.nodes.iter().any(|node| node.state != NodeState::Down);

@@ -119,7 +119,7 @@ impl Control {
                 tokio::time::sleep(MAP_WAIT).await;
                 continue;
             }
-            let map = ClusterMap::from_json_after(&answer, Some(&known)).map_err(anyhow::Error::msg)?;
+            let map = ClusterMap::from_json_after(&answer, Some(&known))?;
             if map.cluster_id != known.cluster_id {
                 self.shared.turned_away.notify_one();
                 anyhow::bail!("the node is of another cluster now");

@@ -42,7 +42,7 @@ impl Control {
     /// # Errors
     /// The reason for the operator.
     pub(super) async fn found_successor(&self, json: &[u8]) -> anyhow::Result<()> {
-        let map = ClusterMap::from_json(json).map_err(anyhow::Error::msg)?;
+        let map = ClusterMap::from_json(json)?;
         let base = || {
             let is_base = |own: &ClusterMap| succeeds(&map, own) && own.epoch + JUMP <= map.epoch;
             let own = self.shared.map().filter(|own| is_base(own) && !self.inboxes.borrow().is_empty());

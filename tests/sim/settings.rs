@@ -47,7 +47,7 @@ impl Settings {
     /// Checks the answer to a change. `Done` must carry a map that shows this change or a later one.
     pub(crate) fn answer(&mut self, now: u64, number: u64, answer: &MetaAnswer) -> Result<(), String> {
         let MetaAnswer::Done(map) = answer else { return Ok(()) };
-        let map = ClusterMap::from_json(map)?;
+        let map = ClusterMap::from_json(map).map_err(|error| error.to_string())?;
         self.asked[number as usize - 1].acknowledged_at = Some(now);
         self.check(&map).map_err(|error| format!("the answer to change {number}: {error}"))
     }

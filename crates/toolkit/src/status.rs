@@ -120,7 +120,7 @@ pub fn open_addresses(reply: &Value) -> Vec<String> {
 }
 
 fn parse_map(reply: &Value) -> anyhow::Result<ClusterMap> {
-    ClusterMap::from_json_of_any_level(reply.to_string().as_bytes()).map_err(anyhow::Error::msg)
+    Ok(ClusterMap::from_json_of_any_level(reply.to_string().as_bytes())?)
 }
 
 /// Returns the status of a cluster with two nodes, one of which is down.

@@ -7,6 +7,7 @@ mod access;
 mod cluster_state;
 mod divergence;
 mod durability;
+mod error;
 mod functions;
 mod leaders;
 pub(crate) mod leases;
@@ -19,6 +20,7 @@ mod worker_ports;
 
 pub use access::ACCESS_SETTINGS;
 pub use durability::{DurabilityChange, DurabilityStep};
+pub use error::MapError;
 pub use leaders::LeaderPreference;
 pub use leases::{LeaseRequest, LeaseStep, NodeLeases, TokenRange};
 pub use sizing::{Machine, PROXY_RATIO, Sizing};
@@ -337,8 +339,8 @@ impl ClusterMap {
     /// Reads a map from JSON and checks that it is consistent.
     ///
     /// # Errors
-    /// A message that says what is wrong and, for a map of a later version or another draft, what to do.
-    pub fn from_json(bytes: &[u8]) -> Result<Self, String> {
+    /// The map is malformed or inconsistent, or of a later level or another draft.
+    pub fn from_json(bytes: &[u8]) -> Result<Self, MapError> {
         /// The fields that the map of every later version will still have.
         #[derive(Deserialize)]
         struct Level {
@@ -353,12 +355,11 @@ impl ClusterMap {
         // Check the level first: a map of another level or draft may have fields that this build cannot parse.
         if let Ok(Level { feature_level: level, feature_level_draft: draft }) = serde_json::from_slice(json) {
             if level::NEWEST < level {
-                return Err(format!("cluster map: {}", level::too_old("this process", level::NEWEST, level)));
+                return Err(MapError::LaterLevel(level));
             }
             // Only `to_json` writes the draft. A map without the guard is the view of `RINGFORT MAP`, which nobody stores.
             if bytes.starts_with(GUARD) {
-                level::check_draft(level, draft)
-                    .map_err(|other| format!("cluster map: {}", other.data_message()))?;
+                level::check_draft(level, draft).map_err(MapError::OtherDraft)?;
             }
         }
         Self::from_json_of_any_level(json)
@@ -367,9 +368,9 @@ impl ClusterMap {
     /// Like [`Self::from_json`], for a reply to `RINGFORT MAP` that is only described, so that a later level does no harm.
     ///
     /// # Errors
-    /// A message that says what is wrong.
-    pub fn from_json_of_any_level(json: &[u8]) -> Result<Self, String> {
-        let map = Self::from_reply(json).map_err(|e| format!("cluster map: {e}"))?;
+    /// The map is malformed or inconsistent.
+    pub fn from_json_of_any_level(json: &[u8]) -> Result<Self, MapError> {
+        let map = Self::from_reply(json)?;
         map.check()?;
         Ok(map)
     }
@@ -383,13 +384,13 @@ impl ClusterMap {
     }
 
     /// Checks what the readers of a map rely on.
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), MapError> {
         let count = self.partitions.get();
         if PartitionCount::new(count).is_none() || self.groups.len() != usize::from(count) {
-            return Err(format!("cluster map: {} groups for {count} partitions", self.groups.len()));
+            return Err(MapError::GroupCount(self.groups.len(), count));
         }
         if !self.has_sound_splits() {
-            return Err("cluster map: its splits do not lead to its number of partitions".to_owned());
+            return Err(MapError::Splits);
         }
         let members: BTreeSet<&NodeId> = self.nodes.iter().map(|node| &node.id).collect();
         for (id, group) in self.all_groups() {
@@ -397,7 +398,7 @@ impl ClusterMap {
                 group.target.iter().chain(&group.before).flat_map(|replica_set| &replica_set.replicas);
             let mut named = group.peers().map(|replica| &replica.node).chain(placed);
             if let Some(node) = named.find(|node| !members.contains(node)) {
-                return Err(format!("cluster map: group {id} has a replica on the unknown node {node}"));
+                return Err(MapError::UnknownNode(id, node.clone()));
             }
         }
         Ok(())

@@ -83,7 +83,7 @@ impl World {
     /// is then ahead of most nodes.
     pub(super) fn library_changed(&mut self, answer: &MetaAnswer) -> Result<(), String> {
         let MetaAnswer::Done(json) = answer else { return Ok(()) };
-        let map = ClusterMap::from_json(json)?;
+        let map = ClusterMap::from_json(json).map_err(|error| error.to_string())?;
         let last = map.functions().receipts.iter().map(|receipt| receipt.id).max();
         laws::current_functions(edition(&map) == last).map_err(|v| v.to_string())?;
         self.functions.changes = self.functions.changes.max(last.map_or(0, |id| id + 1));

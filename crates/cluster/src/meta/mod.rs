@@ -615,7 +615,7 @@ mod tests {
         assert!(refused.contains("a cluster that needs Ringfort 0.2.0 or newer"), "{refused}");
         assert_eq!(ClusterMap::from_json(&raised).as_ref(), Ok(machine.map().unwrap()));
         let later = ClusterMap { feature_level: level::NEWEST + 1, ..machine.map().unwrap().clone() };
-        let refused = ClusterMap::from_json(&later.to_json()).unwrap_err();
+        let refused = ClusterMap::from_json(&later.to_json()).unwrap_err().to_string();
         assert!(refused.contains("install the version of Ringfort that the other nodes have"), "{refused}");
     }
 

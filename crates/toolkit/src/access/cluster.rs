@@ -128,7 +128,7 @@ impl Cluster {
 
 impl View {
     fn parse(json: &serde_json::Value) -> anyhow::Result<Self> {
-        let map = ClusterMap::from_json(json.to_string().as_bytes()).map_err(anyhow::Error::msg)?;
+        let map = ClusterMap::from_json(json.to_string().as_bytes())?;
         Ok(Self { map, leaders: decode(&json["leaders"], "MAP").unwrap_or_default() })
     }
 }

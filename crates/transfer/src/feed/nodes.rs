@@ -101,7 +101,7 @@ fn fetch_other_map(shared: &Shared, client: &mut Client, seen: Option<u64>) -> a
     }
     // A recovery changes the cluster's id under open connections.
     check_map(&reply)?;
-    let map = ClusterMap::from_json(json).map_err(anyhow::Error::msg)?;
+    let map = ClusterMap::from_json(json)?;
     shared.change(|feed| feed.set_map(Arc::new(map)));
     let dump = client.call(&["FUNCTION", "DUMP"])?;
     let dump = dump.as_bytes().unwrap_or_default();

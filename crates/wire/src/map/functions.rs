@@ -53,7 +53,7 @@ impl ClusterMap {
     ///
     /// # Errors
     /// The map is invalid; see [`ClusterMap::from_json`].
-    pub fn from_json_after(bytes: &[u8], known: Option<&Self>) -> Result<Self, String> {
+    pub fn from_json_after(bytes: &[u8], known: Option<&Self>) -> Result<Self, super::MapError> {
         let Some(known) = known else { return Self::from_json(bytes) };
         known.updated(bytes).unwrap_or_else(|| Ok(Self::from_json(bytes)?.completed_by(known)))
     }

@@ -3,6 +3,7 @@
 //! An update is the byte [`MARK`], which starts no map, then the JSON of [`Parts`] on one line, and then the rest of the map
 //! if that has changed too.
 
+use super::MapError;
 use super::{ClusterMap, MapGroup, MapNode};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -57,22 +58,20 @@ impl ClusterMap {
     }
 
     /// Applies an update to this map; `None` if `bytes` are a whole map.
-    pub(super) fn updated(&self, bytes: &[u8]) -> Option<Result<Self, String>> {
+    pub(super) fn updated(&self, bytes: &[u8]) -> Option<Result<Self, MapError>> {
         let mut lines = bytes.strip_prefix(&[MARK])?.splitn(2, |byte| *byte == b'\n');
         Some(self.with_parts(lines.next()?, lines.next().unwrap_or_default()))
     }
 
-    fn with_parts(&self, parts: &[u8], rest: &[u8]) -> Result<Self, String> {
-        let malformed = |error: serde_json::Error| format!("update of the cluster map: {error}");
-        let parts: Parts<'_> = serde_json::from_slice(parts).map_err(malformed)?;
+    fn with_parts(&self, parts: &[u8], rest: &[u8]) -> Result<Self, MapError> {
+        let parts: Parts<'_> = serde_json::from_slice(parts)?;
         let mut map = match rest {
             [] => self.rest(),
-            rest => serde_json::from_slice::<Self>(rest).map_err(malformed)?.completed_by(self),
+            rest => serde_json::from_slice::<Self>(rest)?.completed_by(self),
         };
         (map.epoch, map.next_replica) = (parts.epoch, parts.next_replica);
         let lists = patched(&self.nodes, parts.nodes).zip(patched(&self.groups, parts.groups));
-        (map.nodes, map.groups) =
-            lists.filter(|_| parts.base == self.epoch).ok_or("an update is for another cluster map")?;
+        (map.nodes, map.groups) = lists.filter(|_| parts.base == self.epoch).ok_or(MapError::OtherBase)?;
         map.check().map(|()| map)
     }
 
