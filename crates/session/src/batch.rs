@@ -180,7 +180,7 @@ impl Session {
     /// Whether more replies of the present pipeline will follow without further input, so that sending the output can wait.
     #[inline]
     pub fn continues_pipeline(&self) -> bool {
-        let has_input = !self.is_starved && self.start < self.input.len();
+        let has_input = self.input.may_have_command();
         self.is_ordered()
             && (self.replies.unanswered() != 0 || has_input && self.has_room())
             && !(self.is_blocked() || self.is_closing || self.is_disconnected || self.is_input_ended)
@@ -249,13 +249,13 @@ impl Session {
             return Some(handed);
         }
         let is_first = self.replies.is_next(ticket);
-        let is_last = self.start == self.input.len();
+        let is_last = self.input.is_all_decoded();
         if is_first
             && is_last
             && matches!(handed, Handed::Input { spec, slots: Slots::One(_), .. } if !self.batch.credit.allows(spec))
         {
             self.batch.is_closed = true;
-            self.is_starved = true;
+            self.input.pass_rest();
             return Some(handed);
         }
         self.admit_among_others(handed, is_first, is_last, host)

@@ -14,8 +14,7 @@ pub(crate) mod layout;
 
 use crate::clients::ClientMemory;
 use crate::session::Pending;
-use crate::{Answer, Args, Session, Ticket};
-use core::mem;
+use crate::{Answer, Session, Ticket};
 use core::ops::Range;
 use join::JoinedReply;
 use layout::Layout;
@@ -59,7 +58,7 @@ impl Session {
     /// Replaces the command just decoded, which starts at `start`, by its first piece, or refuses it.
     #[cold]
     pub(crate) fn divide(&mut self, start: usize) {
-        let args = Args::new(&self.decoder, &self.input[start..], 0);
+        let args = self.input.args(start, 0);
         let spec = self.connection.look_up(args.get(0));
         let layout = spec.and_then(|spec| Layout::of(spec, args.len(), |i| args.get(i)));
         // A piece is too large if one of its elements is.
@@ -73,10 +72,7 @@ impl Session {
         if !spec.is_write && self.connection.is_tracking() {
             return self.reject_large(Some(spec), " under CLIENT TRACKING");
         }
-        let later_commands = self.input.split_off(mem::take(&mut self.start));
-        let mut bytes = mem::replace(&mut self.input, later_commands);
-        bytes.drain(..start);
-        let decoder = mem::replace(&mut self.decoder, self.allowance.decoder());
+        let (bytes, decoder) = self.input.take_command(start);
         let (piece, reply) = (layout.start..layout.start, JoinedReply::default());
         self.start_piece(Box::new(Divided { spec, layout, bytes, decoder, piece, reply, is_silent: false }));
     }
@@ -126,10 +122,7 @@ impl Session {
     }
 
     fn start_piece(&mut self, mut divided: Box<Divided>) {
-        let piece = divided.next_piece();
-        self.drop_decoded();
-        self.input.splice(..0, piece);
-        self.is_starved = false;
+        self.input.prepend(divided.next_piece());
         self.divided = Some(divided);
         // A client that has closed its connection gets the whole command executed, however long that takes.
         self.departed_us = self.departed_us.map(|_| self.connection.clients.now_us());

@@ -120,8 +120,8 @@ impl Session {
         host: &dyn Host,
     ) {
         let Some(multi) = &mut self.multi else { return };
-        let (whole, protocol) = (&self.input[start..self.start], self.connection.protocol());
-        let args = Args::new(&self.decoder, whole, multi.database);
+        let (whole, args) = self.input.command(start, multi.database);
+        let protocol = self.connection.protocol();
         // Format the MONITOR line now, while the arguments are at hand.
         let line = self.connection.monitor_line(spec, args);
         let is_monitored = line.is_some() && spec.command.is_script();

@@ -27,6 +27,7 @@ pub(crate) mod lease;
 pub(crate) mod pending_reads;
 mod redirection;
 pub(crate) mod resends;
+mod size_limits;
 
 pub use host::{Host, RingfortQuery};
 pub use input::HeldCommands;
@@ -38,7 +39,6 @@ use crate::commands::memory::MemoryStats;
 use crate::commands::script;
 use crate::commands::script::publishers::Publishers;
 use crate::connection::Connection;
-use crate::connection::unauthenticated::Allowance;
 use crate::divided::Divided;
 use crate::multi::transaction::{TRANSACTION_BYTES_MAX, Transaction};
 use crate::multi::watched::Watched;
@@ -48,7 +48,7 @@ use crate::replies::unread::Flow;
 use crate::replies::{ReplyQueue, pushes};
 use crate::{Slots, Ticket};
 use core::sync::atomic::Ordering::Relaxed;
-use ringfort_resp::{CommandDecoder, CommandSpec, Protocol};
+use ringfort_resp::{CommandSpec, Protocol};
 use ringfort_wire::MetaChange;
 use std::collections::BTreeMap;
 
@@ -66,9 +66,6 @@ pub const BULK_BYTES: usize = 1 << 20;
 
 /// Most names or ids in a command that returns an entry for each: COMMAND INFO, COMMAND DOCS and CLIENT LIST ID.
 pub(crate) const NAMES_MAX: usize = 1024;
-
-/// Capacity of the input buffer that is kept from one command to the next, bytes.
-const INPUT_KEPT_BYTES: usize = 64 << 10;
 
 /// The error for commands that need the cluster map before the process has one.
 pub(crate) const NO_MAP: &str = "LOADING Ringfort is starting: no cluster map yet";
@@ -125,7 +122,7 @@ pub(crate) enum Due {
 
 /// A command that has been dispatched to the host.
 pub(crate) enum Next {
-    /// A command just decoded, which starts at `Session::last_start` in the input.
+    /// A command just decoded, which starts at `Input::last_start` in the input.
     Decoded(&'static CommandSpec, Slots),
     /// Like `Decoded`, for a script that [may cross slots](script::crossing) but is not awaited.
     Script(&'static CommandSpec, Slots),
@@ -138,7 +135,7 @@ pub(crate) enum Next {
 /// Where the session has the command that it hands to the host.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Handed {
-    /// In the input, at `Session::last_start`.
+    /// In the input, at `Input::last_start`.
     Input {
         ticket: Ticket,
         spec: &'static CommandSpec,
@@ -178,18 +175,9 @@ impl Handed {
 pub struct Session {
     pub(crate) mode: Mode,
     pub(crate) connection: Connection,
-    pub(crate) input: Vec<u8>,
-    /// Start of the bytes in `input` that are not decoded yet.
-    pub(crate) start: usize,
-    /// Offset in `input` of the command that the host got last.
-    pub(crate) last_start: usize,
-    input_marks: input::InputMarks,
-    pub(crate) decoder: CommandDecoder,
-    pub(crate) allowance: Allowance,
+    pub(crate) input: input::Input,
     pub(crate) flow: Flow,
     pub(crate) room: RoomState,
-    /// Whether the decoder has seen all of the input and needs more.
-    pub(crate) is_starved: bool,
     /// Whether decoding has stopped for good, after QUIT, a protocol error or [`Session::close`].
     pub(crate) is_closing: bool,
     /// Whether the client will send no more.
@@ -253,15 +241,9 @@ impl Session {
         Self {
             mode,
             connection: Connection::new(mode, permit, address, clients),
-            input: Vec::new(),
-            start: 0,
-            last_start: 0,
-            input_marks: Default::default(),
-            decoder: Allowance::Unauthenticated.decoder(),
-            allowance: Allowance::Unauthenticated,
+            input: input::Input::new(),
             flow: Flow::Moving,
             room: RoomState::default(),
-            is_starved: true,
             is_closing: false,
             is_input_ended: false,
             departed_us: None,
@@ -339,13 +321,18 @@ impl Session {
 
     /// Whether the caller should read the socket: not while too much is unanswered or unread.
     pub fn wants_input(&self) -> bool {
-        (self.has_room() && self.is_starved || self.reads_ahead()) && !self.is_input_ended
+        (self.has_room() && self.input.is_starved() || self.reads_ahead()) && !self.is_input_ended
     }
 
     /// Appends bytes received from the client. Afterwards, call [`Session::next`] until it returns `None`.
     pub fn push_input(&mut self, mut bytes: &[u8]) {
-        if self.input_marks.skipped.is_some() {
-            bytes = self.skip(bytes);
+        if self.input.is_skipping() {
+            let Some(rest) = self.input.skip(bytes) else { return };
+            if rest.is_empty() {
+                // Nothing had arrived behind the command, so what comes later is the client's own decision.
+                self.notice_input(0);
+            }
+            bytes = rest;
         }
         if self.is_closing || self.is_disconnected || bytes.is_empty() {
             return;
@@ -355,15 +342,13 @@ impl Session {
         // This comes first, because it asks whether the last read has left input behind.
         self.follow_pipeline(bytes.len());
         self.notice_input(bytes.len());
-        self.input_marks.received += bytes.len();
-        self.input.extend_from_slice(bytes);
-        self.is_starved = false;
+        self.input.push(bytes);
         self.count_held();
     }
 
     /// The size of the input buffer's content, which may begin with commands that are decoded already.
     pub fn input_bytes(&self) -> usize {
-        self.input.len()
+        self.input.bytes().len()
     }
 
     /// Whether [`Session::next`] may find a command: call it again after answers and after sent output.
@@ -374,7 +359,7 @@ impl Session {
 
     #[inline]
     fn can_decode(&self) -> bool {
-        !self.is_starved && self.has_room()
+        !self.input.is_starved() && self.has_room()
     }
 
     /// Whether the session's state and limits allow it to decode another command.
@@ -398,7 +383,7 @@ impl Session {
     /// no shared state. A session that takes the total over its limit is disconnected and its buffers are dropped.
     pub(crate) fn count_held(&mut self) {
         let commands =
-            self.input.len() - self.start + self.queued_bytes() + self.executing_bytes + self.watched.bytes;
+            self.input.undecoded_bytes() + self.queued_bytes() + self.executing_bytes + self.watched.bytes;
         let divided = self.divided.as_ref().map_or(0, |divided| divided.held_bytes());
         let held =
             commands + divided + self.batch.held_bytes() + self.replies.held_bytes() + self.room.host_bytes;
@@ -418,8 +403,8 @@ impl Session {
     pub(crate) fn update_held(&mut self) {
         self.count_held();
         self.connection.hold(Held {
-            input: self.input.len() - self.start,
-            input_free: self.input.capacity() - self.input.len(),
+            input: self.input.undecoded_bytes(),
+            input_free: self.input.buffer_bytes() - self.input.bytes().len(),
             output: self.replies.output_bytes(),
             waiting: self.replies.waiting_bytes(),
         });
@@ -483,7 +468,7 @@ impl Session {
     ///
     /// This keeps thousands of idle connections small, while a busy one reuses its buffers.
     pub fn free_buffers(&mut self) -> bool {
-        let holds_something = self.start < self.input.len()
+        let holds_something = !self.input.is_all_decoded()
             || self.replies.unanswered() > usize::from(self.is_blocked())
             || self.replies.output_bytes() > 0
             || self.is_paused;
@@ -495,9 +480,8 @@ impl Session {
             Buffers::Idle if !holds_something => self.buffers = Buffers::Freed,
             Buffers::Idle | Buffers::Freed => return false,
         }
-        self.input = Vec::new();
-        self.start = 0;
-        self.decoder = self.allowance.decoder();
+        self.input.free_buffer();
+        self.input.allow(self.input.allowance());
         self.replies.free_buffers();
         self.batch.free_buffers();
         self.free_hub_ops();
@@ -508,32 +492,17 @@ impl Session {
 
     /// Total capacity of the session's buffers, in bytes.
     fn buffer_bytes(&self) -> usize {
-        self.input.capacity()
+        self.input.buffer_bytes()
             + self.batch.buffer_bytes()
             + self.replies.buffer_bytes()
             + self.recent_args.buffer_bytes()
-    }
-
-    /// Drops the decoded input and moves the rest to the front of the buffer.
-    #[inline]
-    pub(crate) fn drop_decoded(&mut self) {
-        if self.start == self.input.len() {
-            self.input.clear();
-            self.input.shrink_to(INPUT_KEPT_BYTES);
-        } else if self.start != 0 {
-            self.input.drain(..self.start);
-            // No limit counts the spare capacity, and a client that keeps writing would keep that of its largest command.
-            self.input.shrink_to(2 * (self.input.len() + INPUT_KEPT_BYTES));
-        }
-        self.start = 0;
     }
 
     /// Stops decoding and drops unread input. The session ends once the outstanding replies are sent.
     pub(crate) fn close(&mut self) {
         self.is_closing = true;
         self.divided = None;
-        self.start = self.input.len();
-        self.drop_decoded();
+        self.input.clear();
     }
 
     /// Like [`Session::close`], but sends an error after the last reply.
@@ -602,7 +571,7 @@ impl Session {
     #[inline]
     pub fn is_over(&self) -> bool {
         let has_hung_up = self.has_hung_up();
-        let is_last = self.is_closing || (self.is_input_ended && self.is_starved) || has_hung_up;
+        let is_last = self.is_closing || (self.is_input_ended && self.input.is_starved()) || has_hung_up;
         // The blocking command of a client that has hung up is never answered, so do not wait for it.
         self.is_disconnected
             || (is_last

@@ -146,7 +146,7 @@ impl Session {
     pub(crate) fn notice_input(&mut self, bytes: usize) {
         let (gap, clients) = (&mut self.batch.gap, &self.connection.clients);
         if gap.is_open() {
-            gap.count_input(bytes, self.start < self.input.len(), clients.now_us());
+            gap.count_input(bytes, !self.input.is_all_decoded(), clients.now_us());
         }
         let full_bytes = if self.connection.is_tls { FULL_READ_BYTES / 2 } else { FULL_READ_BYTES };
         gap.unread_us = (bytes >= full_bytes).then(|| clients.now_us());
@@ -211,7 +211,7 @@ impl Session {
     }
 
     fn has_undecoded_piece(&self) -> bool {
-        self.input.len() - self.start >= PIECE_BYTES_MIN
+        self.input.undecoded_bytes() >= PIECE_BYTES_MIN
     }
 
     /// Makes all undecoded input a gap, if a command's `error` calls for one. Returns whether it does.

@@ -103,12 +103,13 @@ impl Session {
     /// Whether the write just decoded, which is in `slot`, is followed by reads and by so few writes that each goes alone. The
     /// reads then stay in the input, where a node's proxy port answers them from its replicas.
     pub(super) fn has_few_writes_ahead(&self, slot: Slot) -> bool {
-        let (mut start, mut ranges) = (self.start, Vec::with_capacity(8));
+        let input = self.input.undecoded();
+        let (mut start, mut ranges) = (0, Vec::with_capacity(8));
         let (mut writes, mut reads, mut reads_in_a_row) = (1, 0, 0);
         while reads_in_a_row <= READS_BETWEEN_MAX
-            && let Some(end) = split_whole(&self.input, start, &mut ranges)
+            && let Some(end) = split_whole(input, start, &mut ranges)
         {
-            let arg = |i: usize| ranges.get(i).map_or(&[][..], |arg| &self.input[arg.clone()]);
+            let arg = |i: usize| ranges.get(i).map_or(&[][..], |arg| &input[arg.clone()]);
             let is_read = matches!(arg(0), b"GET" | b"get")
                 || ringfort_resp::commands::lookup(arg(0))
                     .is_some_and(|spec| !spec.is_write && spec.keys.first == 1);
@@ -116,7 +117,7 @@ impl Session {
             let is_in_slot = || self.connection.tags.slot_in(self.connection.database, arg(1)) == slot;
             if is_read {
                 (reads, reads_in_a_row) = (reads + 1, reads_in_a_row + 1);
-            } else if writes == commits_max(reads) || start == self.start && is_in_slot() {
+            } else if writes == commits_max(reads) || start == 0 && is_in_slot() {
                 return false;
             } else {
                 (writes, reads_in_a_row) = (writes + 1, 0);

@@ -130,7 +130,7 @@ impl Session {
         let connection = &self.connection;
         self.is_disconnected |=
             is_waiting || connection.is_subscriber || connection.is_monitor || connection.is_tracking();
-        self.allow(Allowance::Unauthenticated);
+        self.input.allow(Allowance::Unauthenticated);
     }
 
     /// Whether the session waits for CONFIG SET or ACL, whose outcome the client must learn even if it locks itself out.

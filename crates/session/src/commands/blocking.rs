@@ -205,7 +205,7 @@ impl Session {
         host: &dyn Host,
     ) -> Option<Next> {
         let database = self.connection.database;
-        let args = Args::new(&self.decoder, &self.input[start..], database);
+        let args = self.input.args(start, database);
         let rest: Vec<&[u8]> = args.rest().collect();
         let shape = shape(spec.command, &rest, self.connection.clients.wall_us() / 1000);
         if shape.is_none() && is_pop_at_time_zero(spec.command, &rest) {
@@ -242,7 +242,7 @@ impl Session {
     /// Executes WAIT or WAITAOF. They block for writes that only a leader has acknowledged. A majority holds all others,
     /// so otherwise only a WAIT for more replicas blocks, or a WAITAOF for a sync.
     pub(crate) fn wait_for_followers(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) {
-        let args = Args::new(&self.decoder, &self.input[start..], 0);
+        let args = self.input.args(start, 0);
         let clients = self.connection.clients.all();
         let for_commits =
             || self.connection.acknowledgement.has_marked().then(|| commits(spec, args, host, clients))?;
@@ -278,7 +278,7 @@ impl Session {
             is_no_touch: self.connection.is_no_touch(),
             is_distributed: false,
             slots,
-            args: Args::new(&self.decoder, &self.input[start..], 0).rest().map(Box::from).collect(),
+            args: self.input.args(start, 0).rest().map(Box::from).collect(),
             keys,
         }
     }

@@ -93,7 +93,7 @@ impl Session {
         // Both are missing while the process starts.
         clients.cluster_queries().port_id()?;
         host.map()?;
-        let args = Args::new(&self.decoder, &self.input[start..], 0);
+        let args = self.input.args(start, 0);
         let now_us = self.connection.clients.now_us();
         let is_for_all = self.connection.controls_other_ports(self.mode, spec, host);
         match spec.name {

@@ -165,7 +165,7 @@ impl Session {
         start: usize,
         host: &dyn Host,
     ) -> Option<Next> {
-        let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
+        let args = self.input.args(start, self.connection.database);
         if !spec.command.is_script() {
             let job = match spec.short_name() {
                 "stats" => Job::stats(self.protocol(), super::function::counts(host)),
@@ -242,7 +242,7 @@ impl Session {
         host: &dyn Host,
     ) -> Option<Next> {
         let multi = self.multi.as_ref().filter(|multi| !multi.is_aborted)?;
-        let args = Args::new(&self.decoder, &self.input[start..], multi.database);
+        let args = self.input.args(start, multi.database);
         if !spec.command.is_script() {
             let (_, Step::Loaded(_)) = multi.steps.last()? else { return None };
             return Some(self.start_job(Box::new(Job::of_script(spec, args)), spec, start));
@@ -328,7 +328,7 @@ impl Session {
 
     /// Starts a job that learns the traits of the EVALSHA at `start`, and gives the client no reply.
     pub(crate) fn start_probe(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) -> Next {
-        let args = Args::new(&self.decoder, &self.input[start..], self.database());
+        let args = self.input.args(start, self.database());
         let tags = &self.connection.tags;
         let (name, slots) = (args.get(1), body_slots(slots_of(spec, args, tags), args, tags));
         self.start_job(Box::new(Job::probe(name, slots, loaded_key(name, slots, host))), spec, start)

@@ -105,7 +105,7 @@ impl Session {
     pub(crate) fn defer_tracking(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) {
         let options = match host.map() {
             None => Err(NO_MAP.to_owned()),
-            Some(_) => self.connection.tracking_options(Args::new(&self.decoder, &self.input[start..], 0)),
+            Some(_) => self.connection.tracking_options(self.input.args(start, 0)),
         };
         match options.and_then(|options| options.check(self.tracking()).map(|()| options)) {
             Ok(options) => {

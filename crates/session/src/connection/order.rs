@@ -194,7 +194,7 @@ impl Session {
             Dispatch::Host(_, slots) => Some(of_slots(*slots, spec.is_write)),
             Dispatch::MetaRequest(..) => Some(CommandGroup::Alone),
             _ if spec.command == Command::SPublish => {
-                let channel = Args::new(&self.decoder, &self.input[start..], 0).get(1);
+                let channel = self.input.args(start, 0).get(1);
                 Some(CommandGroup::ShardPublications(slot_of(channel)))
             }
             _ => pubsub::is_publication(spec).then_some(CommandGroup::Publications),

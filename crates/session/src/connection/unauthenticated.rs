@@ -3,10 +3,7 @@
 //! Every decoder starts with the limits for unauthenticated clients. The session checks authentication only when a
 //! command exceeds them, so other commands pay nothing.
 
-use crate::commands::auth::DENIED;
 use crate::divided::{ARGS_MAX, COMMAND_BYTES_MAX};
-use crate::session::NO_MAP;
-use crate::{Host, Session};
 use ringfort_resp::{CommandDecoder, Limits, ProtocolError};
 
 /// Redis's limits before AUTH: arguments of a command, and bytes of each.
@@ -49,54 +46,8 @@ impl Allowance {
     }
 }
 
-impl Session {
-    pub(crate) fn allow(&mut self, allowance: Allowance) {
-        (self.allowance, self.decoder) = (allowance, allowance.decoder());
-    }
-
-    /// Handles a decoding error. If the client is entitled to higher limits, raises them so that the command is decoded
-    /// again; otherwise replies with an error and closes.
-    #[cold]
-    pub(crate) fn handle_undecodable(&mut self, error: &ProtocolError, host: &dyn Host) {
-        if self.connection.is_denied(host) {
-            self.mark_dismissed();
-            return self.close_with(DENIED);
-        }
-        let command = &self.input[self.start..];
-        let map = self.connection.trusted_map(host);
-        let allowance = match map {
-            Some(_) if !self.connection.needs_password(host) => Allowance::Full,
-            Some(_) if command.starts_with(b"*") => Allowance::Unauthenticated,
-            _ => Allowance::AnyShape,
-        };
-        if self.allowance < allowance {
-            return self.allow(allowance);
-        }
-        if self.allowance == Allowance::Full
-            && let Some(limit) = exceeded_limit(error, command)
-        {
-            self.close_with(&format!("ERR Protocol error: {error}: {limit}"));
-            return self.mark_dismissed();
-        }
-        // Decode with the full limits to tell a malformed command from one that is merely too large before AUTH.
-        match (Allowance::Full.decoder().decode(command), error) {
-            (Err(error), _) => {
-                self.replies.write(self.connection.protocol(), |w| w.protocol_error(&error));
-                self.close();
-            }
-            _ if map.is_none() => self.close_with(NO_MAP),
-            (_, ProtocolError::MultibulkLength) => {
-                self.close_with("ERR Protocol error: unauthenticated multibulk length")
-            }
-            _ => self.close_with("ERR Protocol error: unauthenticated bulk length"),
-        }
-        // The client may be in the middle of writing a large value, and read only afterwards.
-        self.mark_dismissed();
-    }
-}
-
 /// Names the limit of [`Allowance::Full`] that has caused a decoding error; `None` if Redis refuses `command` too.
-fn exceeded_limit(error: &ProtocolError, command: &[u8]) -> Option<String> {
+pub(crate) fn exceeded_limit(error: &ProtocolError, command: &[u8]) -> Option<String> {
     let bulk_bytes_max = Limits::default().bulk_bytes_max;
     let is_valid_in_redis = || CommandDecoder::new(REDIS_LIMITS).decode(command).is_ok();
     // Decoding a command of almost the largest size again would stall the worker.

@@ -66,7 +66,7 @@ impl Session {
     /// Shows the command at `start`, which is about to be executed and not queued.
     #[cold]
     pub(crate) fn show_command(&mut self, spec: &CommandSpec, start: usize, host: &dyn Host) {
-        let args = Args::new(&self.decoder, &self.input[start..], self.database());
+        let args = self.input.args(start, self.database());
         // A script's job holds its line.
         if spec.command.is_script() || self.connection.is_tool_login(args, host) {
             return;

@@ -6,7 +6,7 @@ use crate::commands::script::body_slots;
 use crate::dispatch::{Dispatch, slots_of};
 use crate::multi::transaction::{Step, Transaction};
 use crate::session::Next;
-use crate::{Args, Host, Session};
+use crate::{Host, Session};
 use core::ops::ControlFlow;
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{Command, CommandSpec};
@@ -23,7 +23,9 @@ impl Session {
         if self.connection.judging_work < JUDGING_WORK_MAX || self.connection.clients.is_paused() {
             return false;
         }
-        (self.start, self.is_paused, self.connection.judging_work) = (start, true, 0);
+        self.input.seek(start);
+        self.is_paused = true;
+        self.connection.judging_work = 0;
         // The signal makes sure that there is a next turn.
         self.connection.clients.all().signal(&self.connection.record);
         true
@@ -95,14 +97,16 @@ impl Session {
             None if self.has_probed => true,
             None => {
                 let probe = self.start_probe(spec, start, host);
-                (self.start, self.has_probed) = (start, true);
+                self.input.seek(start);
+                self.has_probed = true;
                 return ControlFlow::Break(Some(probe));
             }
         };
         if !is_held {
             return ControlFlow::Continue(());
         }
-        (self.start, self.is_paused) = (start, true);
+        self.input.seek(start);
+        self.is_paused = true;
         self.connection.set_paused(true);
         ControlFlow::Break(None)
     }
@@ -114,7 +118,7 @@ impl Session {
                 Some(!multi.is_aborted && self.may_transaction_write(multi, host))
             }
             _ if spec.is_write && spec.command.is_script() => {
-                let args = Args::new(&self.decoder, &self.input[start..], self.database());
+                let args = self.input.args(start, self.database());
                 let slots =
                     body_slots(slots_of(spec, args, &self.connection.tags), args, &self.connection.tags);
                 let traits = self.known_traits(spec.command, args.get(1), slots, host)?;

@@ -66,7 +66,7 @@ impl Session {
         self.drops_input()
             || self.is_blocked() && !self.has_hung_up()
             || self.reads_next_batch()
-            || self.is_backed_up() && self.input.len() - self.start < 2 * AHEAD_BYTES
+            || self.is_backed_up() && self.input.undecoded_bytes() < 2 * AHEAD_BYTES
     }
 
     /// Whether input collects while the session waits for the host. The next batch is then as large as it can be, and a failure
@@ -74,7 +74,7 @@ impl Session {
     pub fn reads_next_batch(&self) -> bool {
         self.connection.is_batched()
             && self.unanswered() != 0
-            && self.input.len() - self.start < BATCH_BYTES_MAX
+            && self.input.undecoded_bytes() < BATCH_BYTES_MAX
             && self.connection.is_authenticated()
             && !(self.is_blocked() || self.room.is_limited)
             && !(self.is_closing || self.is_disconnected || self.is_input_ended)
@@ -84,7 +84,7 @@ impl Session {
     #[inline(never)]
     pub(crate) fn executes_ahead(&self) -> bool {
         self.is_backed_up()
-            && AHEAD_BYTES <= self.input.len() - self.start
+            && AHEAD_BYTES <= self.input.undecoded_bytes()
             && self.replies.output_bytes() < UNREAD_BYTES_MAX
             && self.connection.clients.all().has_room_to_spare()
     }
@@ -92,7 +92,7 @@ impl Session {
     /// Whether the session [executes ahead](Self::executes_ahead), or has just done so and is reading more input.
     pub(crate) fn is_writing_ahead(&self) -> bool {
         self.is_backed_up()
-            && self.input.len() - self.start >= AHEAD_BYTES / 2
+            && self.input.undecoded_bytes() >= AHEAD_BYTES / 2
             && self.connection.clients.all().has_room_to_spare()
     }
 
@@ -156,7 +156,8 @@ impl Session {
         if self.has_pubsub_limit() {
             self.disconnect_for(DisconnectReason::Slow);
         }
-        (self.is_disconnected, self.start, self.input) = (true, 0, Vec::new());
+        self.is_disconnected = true;
+        self.input.free_buffer();
         self.divided = None;
         self.replies.drop_all();
         self.connection.clients.all().count_held(&mut self.counted, self.room.host_bytes);

@@ -7,7 +7,7 @@ use crate::clients::hot_keys::Sample;
 use crate::commands::{info, monitor, pubsub};
 use crate::connection::unauthenticated::Allowance;
 use crate::replies::{self, CommandInfo, recent_args};
-use crate::{Answer, Args, Ticket};
+use crate::{Answer, Ticket};
 use ringfort_resp::{Command, CommandSpec, ReplyWriter, error_reply};
 
 impl Session {
@@ -156,7 +156,7 @@ impl Session {
     /// Adds a command that took no measurable time to the slow log, if the threshold is zero.
     fn log_if_all_are_slow(&self, spec: &CommandSpec, start: usize) {
         if self.connection.clients.is_slow(0) {
-            let args = Args::new(&self.decoder, &self.input[start..], 0);
+            let args = self.input.args(start, 0);
             self.connection.log_slow(0, || recent_args::as_shown(monitor::redacted(spec, args).into_iter()));
         }
     }
@@ -164,8 +164,7 @@ impl Session {
     /// Reserves a ticket for the reply to the command that starts at `start`.
     #[inline(always)]
     pub(crate) fn expect(&mut self, spec: &'static CommandSpec, start: usize) -> Ticket {
-        let whole = &self.input[start..self.start];
-        let args = Args::new(&self.decoder, whole, 0);
+        let (whole, args) = self.input.command(start, 0);
         let asked = self.connection.record_command(spec, whole, args, &mut self.recent_args);
         self.replies.check_set_options(spec, args);
         let ask_slot = self.ask_slot(spec, args);
@@ -204,7 +203,7 @@ impl Session {
             return;
         }
         let connection = &mut self.connection;
-        let args = Args::new(&self.decoder, &self.input[start..], 0);
+        let args = self.input.args(start, 0);
         let mut unseen = Vec::new();
         if self.is_silent {
             connection.execute(spec, args, host, &mut unseen);
@@ -215,7 +214,7 @@ impl Session {
         if spec.command == Command::Reset {
             self.discard();
             self.reset_subscriptions();
-            self.allow(Allowance::Unauthenticated);
+            self.input.allow(Allowance::Unauthenticated);
         }
         // CLIENT REPLY ON is answered even though replies were off when it arrived.
         let is_on_again = self.connection.take_reply_on();

@@ -7,7 +7,7 @@ use super::{Pending, Session};
 use crate::connection::Connection;
 use crate::events::{Event, EventKind, shortened};
 use crate::multi::transaction::Transaction;
-use crate::{Answer, Args, Ticket};
+use crate::{Answer, Ticket};
 use ringfort_lua::Sha;
 use ringfort_resp::{Command, DATABASE_LOADING, ErrorClass, NOTHING_CHANGED, parse_i64};
 use ringfort_wire::FlushTime;
@@ -77,7 +77,7 @@ impl Session {
         if !FlushTime::is_carried_by(command as u16) {
             return;
         }
-        let mut place = swapped(Args::new(&self.decoder, &self.input[self.last_start..], 0).rest());
+        let mut place = swapped(self.input.args(self.input.last_start(), 0).rest());
         if self.connection.partition.is_some() {
             place += " in one partition";
         }

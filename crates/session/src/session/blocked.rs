@@ -34,7 +34,7 @@ impl Session {
     /// what was popped for it is put back.
     pub(crate) fn has_hung_up(&self) -> bool {
         self.is_blocked()
-            && (self.is_input_ended || self.is_closing || BEHIND_BYTES_MAX < self.input.len() - self.start)
+            && (self.is_input_ended || self.is_closing || BEHIND_BYTES_MAX < self.input.undecoded_bytes())
     }
 
     /// Counts a pop for this client, until [`Self::end_pop`].

@@ -40,11 +40,11 @@ impl Session {
             Next::Exec(ticket) => return Some(Handed::Pending(ticket)),
             Next::Again(ticket) => return Some(Handed::Again(ticket)),
         };
-        let ticket = self.expect(spec, self.last_start);
+        let ticket = self.expect(spec, self.input.last_start());
         if spec.scope == Scope::AllPartitions {
             self.audit_flush(ticket, spec.command);
         }
-        let args = Args::new(&self.decoder, &self.input[self.last_start..], self.connection.database);
+        let args = self.input.args(self.input.last_start(), self.connection.database);
         match spec.command {
             Command::Info | Command::Memory if spec.scope == Scope::Connection => {
                 // Only the key counts need the partitions. Keep the rest of the reply, and give the host a command
@@ -76,7 +76,7 @@ impl Session {
     pub(crate) fn command_of(&self, handed: Handed) -> Option<ClientCommand<'_>> {
         match handed {
             Handed::Input { ticket, spec, slots, may_cross_slots, is_acceptable, wants_version } => {
-                let args = Args::new(&self.decoder, &self.input[self.last_start..], self.connection.database);
+                let args = self.input.args(self.input.last_start(), self.connection.database);
                 let mut args = Args { may_cross_slots, is_acceptable, wants_version, ..args };
                 if spec.command == Command::Keyspace {
                     args.ranges = &args.ranges[..1];
@@ -130,7 +130,7 @@ impl Session {
         }
         // Any other command is still in the input: rewind to it and release its ticket.
         self.awaited = None;
-        self.start = self.last_start;
+        self.input.seek(self.input.last_start());
         self.is_returned = true;
         // The command gets a new entry when it is decoded again.
         if matches!(self.pending.get(&ticket), Some(Pending::Audit(_) | Pending::Piece)) {
@@ -156,11 +156,10 @@ impl Session {
             None => {}
         }
         while self.can_decode() {
-            let start = self.start;
-            match self.decoder.decode(&self.input[start..]) {
-                Ok(Status::Complete { consumed }) => self.start += consumed,
+            let start = self.input.start();
+            match self.input.decode() {
+                Ok(Status::Complete { .. }) => {}
                 Ok(Status::Incomplete) => {
-                    self.is_starved = true;
                     self.skip_if_too_large();
                     break;
                 }
@@ -169,7 +168,7 @@ impl Session {
                     continue;
                 }
             }
-            if !fits_a_request(self.decoder.args().len(), self.start - start) {
+            if !fits_a_request(self.input.arg_count(), self.input.start() - start) {
                 self.divide(start);
                 continue;
             }
@@ -177,18 +176,15 @@ impl Session {
                 continue;
             }
             // An empty command, such as a blank line, gets no reply.
-            if !self.decoder.args().is_empty()
+            if self.input.arg_count() != 0
                 && let Some(next) = self.dispatch(start, host)
             {
-                self.last_start = start;
+                self.input.hand_over(start);
                 return Some(next);
             }
         }
         // Compact the input only here: a command returned above still borrows it, and may be put back.
-        // The rest is moved only once it is the smaller half, because many steps may be taken from one input.
-        if self.is_starved || self.input.len() <= 2 * self.start {
-            self.drop_decoded();
-        }
+        self.input.compact();
         None
     }
 
@@ -196,7 +192,7 @@ impl Session {
     /// connection allows it.
     #[inline]
     fn dispatch(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
-        let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
+        let args = self.input.args(start, self.connection.database);
         let can_use_fast_path = !self.is_returned
             && self.divided.is_none()
             && !self.batch.gap.is_open()
@@ -232,14 +228,14 @@ impl Session {
             self.dispatch_without_lease(start, host).continue_value()?
         };
         let database = self.database();
-        let args = Args::new(&self.decoder, &self.input[start..], database);
+        let args = self.input.args(start, database);
         let mut dispatch = refusal.unwrap_or_else(|| classify(self.mode, args, &mut self.connection, host));
         if self.batch.gap.is_open() {
-            let (bytes, now_us) = (self.input.len() - start, self.connection.clients.now_us());
+            let (bytes, now_us) = (self.input.bytes().len() - start, self.connection.clients.now_us());
             dispatch = self.batch.gap.check(dispatch, self.multi.as_deref(), bytes, now_us);
         }
         if self.connection.clients.is_paused_for_split() && Self::waits_for_split(&dispatch) {
-            self.start = start;
+            self.input.seek(start);
             self.is_paused = true;
             return None;
         }
@@ -268,7 +264,8 @@ impl Session {
         };
         if must_wait {
             // Rewind before any side effect, and decode the command again when the earlier ones are answered.
-            (self.start, self.awaited) = (start, Some(self.replies.last_unanswered()));
+            self.input.seek(start);
+            self.awaited = Some(self.replies.last_unanswered());
             return None;
         }
         // Inside MULTI, some errors are queued too, because Redis reports them only at EXEC.
@@ -303,7 +300,7 @@ impl Session {
                     dispatch.executes().filter(|_| !is_dropped),
                     self.replies.last_ticket().0.wrapping_add(1),
                 );
-                let args = Args::new(&self.decoder, &self.input[start..], database);
+                let args = self.input.args(start, database);
                 self.connection.record_reads(spec, args, self.multi.as_deref(), ticket);
             }
         }
@@ -314,7 +311,7 @@ impl Session {
         if needs_order {
             self.batch.require();
         }
-        let args = Args::new(&self.decoder, &self.input[start..], database);
+        let args = self.input.args(start, database);
         match dispatch {
             Dispatch::Host(spec, slots)
                 if spec.command.is_script()
@@ -367,8 +364,7 @@ impl Session {
                 self.reject(None, "ERR Command not allowed inside a transaction");
             }
             Dispatch::Server(ServerCommand::Shutdown) => {
-                self.start = self.input.len();
-                self.is_starved = true;
+                self.input.pass_rest();
                 self.shut_down();
             }
             Dispatch::Server(ServerCommand::ShutdownSave { mode, is_forced }) => {

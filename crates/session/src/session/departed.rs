@@ -17,7 +17,7 @@ impl Session {
         let now_us = self.connection.clients.now_us();
         let end_us = *self.departed_us.get_or_insert(now_us) + DEPARTED_US;
         self.end_input();
-        let has_input = !self.is_starved && self.start < self.input.len();
+        let has_input = self.input.may_have_command();
         let has_steps = self.batch.is_unsent(self.replies.last_ticket());
         let has_commands = has_input
             || has_steps

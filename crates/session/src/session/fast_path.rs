@@ -224,13 +224,13 @@ impl Session {
             return;
         }
         self.end_batch();
-        let (mut start, mut keys) = (self.start, 0);
+        let (mut start, mut keys) = (self.input.start(), 0);
         while keys < keys_max {
             let first = ranges.len();
             // The run ends at the first command that is incomplete or does not qualify; the general path handles that
             // one.
-            let Some(end) = split_whole(&self.input, start, ranges) else { break };
-            let args = Args::from_ranges(&self.input, &ranges[first..], self.connection.database);
+            let Some(end) = split_whole(self.input.bytes(), start, ranges) else { break };
+            let args = Args::from_ranges(self.input.bytes(), &ranges[first..], self.connection.database);
             let Some(count) = visit(&mut self.connection, args, first..ranges.len(), end) else { break };
             keys += count;
             start = end;
@@ -250,15 +250,20 @@ impl Session {
         answer: impl FnOnce(Args<'_>, &mut ReplyWriter<'_>) -> bool,
     ) -> bool {
         let connection = &self.connection;
-        let args = Args::from_ranges(&self.input, &ranges[fast.args.clone()], connection.database);
-        let command_start = &self.start;
+        let args = Args::from_ranges(self.input.bytes(), &ranges[fast.args.clone()], connection.database);
+
         let is_answered = self.replies.write_raw(|out| {
             let (start, capacity) = (out.len(), out.capacity());
             let is_answered = answer(args, &mut ReplyWriter::new(out, connection.protocol()));
             if is_answered {
                 connection.count(fast.spec, us, out[start..].strip_prefix(b"-"));
                 if connection.clients.is_sample_due() {
-                    connection.sample_fast(fast.spec, args, us, fast.end - command_start + out.len() - start);
+                    connection.sample_fast(
+                        fast.spec,
+                        args,
+                        us,
+                        fast.end - self.input.start() + out.len() - start,
+                    );
                 }
             } else {
                 // Free whatever capacity the abandoned attempt added.
@@ -267,7 +272,7 @@ impl Session {
             is_answered
         });
         if is_answered {
-            self.start = fast.end;
+            self.input.seek(fast.end);
         }
         is_answered
     }
@@ -275,7 +280,8 @@ impl Session {
     /// Shows a command that [`Session::look_ahead`] has found, without taking it. Its ticket means nothing.
     #[inline]
     pub fn peek_fast<'a>(&'a self, fast: &FastCommand, ranges: &'a [Range<usize>]) -> ClientCommand<'a> {
-        let args = Args::from_ranges(&self.input, &ranges[fast.args.clone()], self.connection.database);
+        let args =
+            Args::from_ranges(self.input.bytes(), &ranges[fast.args.clone()], self.connection.database);
         let args = Args { wants_version: self.connection.is_batched(), ..args };
         self.client_command(Ticket(0), fast.spec, fast.slots, args)
     }
@@ -283,9 +289,12 @@ impl Session {
     /// Takes the next command as [`Session::next`] would, except that it cannot be put back.
     #[inline]
     pub fn take_fast<'a>(&'a mut self, fast: &FastCommand, ranges: &'a [Range<usize>]) -> ClientCommand<'a> {
-        let mut args = Args::from_ranges(&self.input, &ranges[fast.args.clone()], self.connection.database);
+        let start = self.input.start();
+        self.input.seek(fast.end);
+        let mut args =
+            Args::from_ranges(self.input.bytes(), &ranges[fast.args.clone()], self.connection.database);
         args.is_acceptable = self.connection.marks_acceptable(fast.spec.command);
-        let whole = &self.input[core::mem::replace(&mut self.start, fast.end)..fast.end];
+        let whole = &self.input.bytes()[start..fast.end];
         let asked = self.connection.record_command(fast.spec, whole, args, &mut self.recent_args);
         self.replies.check_set_options(fast.spec, args);
         let ask_slot = self.ask_slot(fast.spec, args);
@@ -296,23 +305,14 @@ impl Session {
     /// Finishes a run. `last` is the last command that was answered or taken.
     #[inline]
     pub fn end_run(&mut self, last: &FastCommand) {
-        // The decoder may hold partial state for the run's first command, from before all of its bytes had arrived.
-        self.decoder.reset();
+        self.input.end_run();
         self.connection.asked(last.spec);
-        if self.start == self.input.len() {
-            self.is_starved = true;
-        }
-        // More input may arrive before all of this is consumed. Move the rest to the front only once it is the smaller
-        // half, which bounds the copying.
-        if self.input.len() <= 2 * self.start {
-            self.drop_decoded();
-        }
         self.update_held();
     }
 
     /// Like [`Session::wants_input`], for a host that buffers up to `bytes_max` bytes before it decodes them.
     pub fn takes_more(&self, bytes_max: usize) -> bool {
-        self.input.len() - self.start < bytes_max && !self.is_input_ended && self.has_room()
+        self.input.undecoded_bytes() < bytes_max && !self.is_input_ended && self.has_room()
     }
 }
 

@@ -33,7 +33,7 @@ impl Session {
     /// Records the present time for the flush just decoded, which starts at `start`.
     #[cold]
     pub(super) fn time_flush(&mut self, spec: &CommandSpec, start: usize) {
-        let args = Args::new(&self.decoder, &self.input[start..self.start], self.database());
+        let (_, args) = self.input.command(start, self.database());
         let mut bytes = Vec::new();
         if args.buf.len() <= FLUSH_BYTES_MAX {
             let reach = match slots_of(spec, args, &self.connection.tags) {

@@ -73,7 +73,7 @@ impl Session {
 
     /// Leaves the command that starts at `start` to the hub.
     pub(crate) fn defer(&mut self, spec: &'static CommandSpec, start: usize) {
-        let hub_op = pubsub::hub_op(spec, Args::new(&self.decoder, &self.input[start..], 0));
+        let hub_op = pubsub::hub_op(spec, self.input.args(start, 0));
         // Confirmations are pushes, which CLIENT REPLY does not drop.
         self.is_silent &= !pubsub::is_subscription(spec);
         let ticket = self.expect(spec, start);

@@ -36,7 +36,7 @@ impl Session {
         start: usize,
         host: &dyn Host,
     ) -> ControlFlow<(), Option<Dispatch>> {
-        let args = Args::new(&self.decoder, &self.input[start..], 0);
+        let args = self.input.args(start, 0);
         // An unknown or malformed command fails before any user is looked at.
         let Some(spec) = self.connection.look_up(args.get(0)) else { return ControlFlow::Continue(None) };
         let valid = spec.validate(args.rest()).ok();
@@ -51,12 +51,12 @@ impl Session {
             Mode::Proxy if pubsub::is_subscribe(spec) => pubsub::SUBSCRIBE_WAIT_US,
             // The client may find another node. But closing at once would use up the few reconnections of redis-py.
             Mode::Node if pubsub::is_subscribe(spec) => DEADLINE_US,
-            _ if self.batch.gap.contains(self.input.len() - start) => 0,
+            _ if self.batch.gap.contains(self.input.bytes().len() - start) => 0,
             _ => clients.all().lease_wait_us(),
         };
         if is_lost && since_us + wait_us <= clients.now_us() {
             // The rest of a pipeline has waited as long, and a later command has not.
-            if self.start == self.input.len() {
+            if self.input.is_all_decoded() {
                 self.lease_wait.since_us = None;
             }
             let keyed = valid.filter(|spec| spec.scope != Scope::Connection);
@@ -64,7 +64,9 @@ impl Session {
             return ControlFlow::Continue(Some(Dispatch::error(spec, moved.as_deref().unwrap_or(NO_LEASE))));
         }
         clients.await_lease(&self.connection.record);
-        (self.start, self.is_paused, self.lease_wait.holds_command) = (start, true, true);
+        self.input.seek(start);
+        self.is_paused = true;
+        self.lease_wait.holds_command = true;
         ControlFlow::Break(())
     }
 

@@ -71,7 +71,7 @@ impl Session {
 
     #[inline]
     fn is_pipeline_answered(&self) -> bool {
-        self.replies.unanswered() == 0 && self.replies.output_bytes() == 0 && self.start == self.input.len()
+        self.replies.unanswered() == 0 && self.replies.output_bytes() == 0 && self.input.is_all_decoded()
     }
 
     /// Ends the connection. A library resends what is unanswered then, so a pipeline with writes gets its replies first.
@@ -164,7 +164,7 @@ impl Session {
 
     /// Whether the input that has arrived may lead to a further write.
     fn may_decode_write(&self) -> bool {
-        let (input, mut start, mut args) = (&self.input[self.start..], 0, Vec::new());
+        let (input, mut start, mut args) = (self.input.undecoded(), 0, Vec::new());
         // Each error of a pipeline comes here, so only a short rest is worth searching.
         while input.len() < PIECE_BYTES_MIN
             && let Some(end) = split_whole(input, start, &mut args)

@@ -147,7 +147,7 @@ impl Session {
                 *request = Some(ShutdownRequest::new(Some(self.connection.record.id), mode, !is_forced));
             }
         }
-        self.start = start;
+        self.input.seek(start);
         self.is_paused = true;
         self.awaits_final_save = true;
         request_stop();
