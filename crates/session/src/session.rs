@@ -24,6 +24,7 @@ mod host;
 pub(crate) mod hub_ops;
 mod input;
 pub(crate) mod lease;
+mod next_command;
 pub(crate) mod pending_reads;
 mod redirection;
 pub(crate) mod resends;
@@ -195,19 +196,12 @@ pub struct Session {
     pops: blocked::PopsInFlight,
     pub(crate) hub_ops: hub_ops::HubOps,
     pub(crate) pushes: pushes::Pushes,
-    /// Whether the next command is waiting for the end of CLIENT PAUSE, or for the access lease.
-    pub(crate) is_paused: bool,
-    pub(crate) lease_wait: lease::LeaseWait,
-    /// Whether the next command is an EVALSHA whose flags were already requested during CLIENT PAUSE.
-    pub(crate) has_probed: bool,
-    /// Whether the next command is a SHUTDOWN SAVE that has already requested its save.
-    pub(crate) awaits_final_save: bool,
-    /// Whether the next command was already handed to the host once; see [`Session::return_command`].
-    pub(crate) is_returned: bool,
     /// Whether the reply of the command decoded last is dropped (CLIENT REPLY).
     pub(crate) is_silent: bool,
     /// Whether the connection is to be dropped at once, without sending the remaining output.
     pub(crate) is_disconnected: bool,
+    /// Whether the output waits for the access lease, because it has a message that the user may have lost the right to.
+    is_output_held: bool,
     /// See [`Session::is_bulk`].
     is_bulk: bool,
     /// This session's share of [`Clients::held`](crate::clients::Clients::held), in bytes.
@@ -215,6 +209,7 @@ pub struct Session {
     /// Most unanswered commands.
     pipeline_max: usize,
     pub(crate) buffers: Buffers,
+    pub(crate) next_command: next_command::NextCommand,
     pub(crate) replies: ReplyQueue,
     pub(crate) recent_args: RecentArgs,
     pub(crate) pending: BTreeMap<Ticket, Pending>,
@@ -254,17 +249,14 @@ impl Session {
             pops: blocked::PopsInFlight::default(),
             hub_ops: Default::default(),
             pushes: Default::default(),
-            is_paused: false,
-            lease_wait: Default::default(),
-            has_probed: false,
-            awaits_final_save: false,
-            is_returned: false,
             is_silent: false,
             is_disconnected: false,
+            is_output_held: false,
             is_bulk: false,
             counted: 0,
             pipeline_max: PIPELINE_MAX,
             buffers: Buffers::Freed,
+            next_command: Default::default(),
             replies,
             recent_args: RecentArgs::default(),
             pending: BTreeMap::new(),
@@ -370,7 +362,7 @@ impl Session {
             && self.awaited.is_none()
             && (!self.batch.is_closed() || self.replies.unanswered() == 0)
             && self.cross_slot.is_empty()
-            && !self.is_paused
+            && !self.next_command.is_paused()
             && self.executing_bytes < TRANSACTION_BYTES_MAX
             && self.replies.unanswered() < self.pipeline_max
             && (self.replies.output_bytes() < OUTPUT_PAUSE_BYTES || self.executes_ahead())
@@ -448,7 +440,7 @@ impl Session {
 
     /// Ends a wait for a cluster query or for the access lease, after a signal. Returns whether decoding may resume.
     pub fn finish_wait(&mut self) -> bool {
-        self.finish_cluster_query() || self.release_held_command()
+        self.finish_cluster_query() || self.next_command.retry_lease(self.connection.clients.has_lease())
     }
 
     /// Ends the session if the client has been idle for longer than the `timeout` setting, or if client and session
@@ -458,7 +450,7 @@ impl Session {
         self.dismiss_if_deadlocked();
         self.disconnect_if_stalled();
         self.disconnect_if_slow(0);
-        if self.replies.unanswered() == 0 && !self.is_paused && self.connection.is_idle() {
+        if self.replies.unanswered() == 0 && !self.next_command.is_paused() && self.connection.is_idle() {
             self.is_disconnected = true;
         }
     }
@@ -471,7 +463,7 @@ impl Session {
         let holds_something = !self.input.is_all_decoded()
             || self.replies.unanswered() > usize::from(self.is_blocked())
             || self.replies.output_bytes() > 0
-            || self.is_paused;
+            || self.next_command.is_paused();
         match self.buffers {
             Buffers::Used => {
                 self.buffers = Buffers::Idle;
@@ -538,7 +530,7 @@ impl Session {
     /// Returns the bytes to send to the client. More may follow once these are sent.
     #[inline]
     pub fn output(&self) -> &[u8] {
-        if self.is_disconnected || self.lease_wait.holds_output { &[] } else { self.replies.output() }
+        if self.is_disconnected || self.is_output_held { &[] } else { self.replies.output() }
     }
 
     /// Whether the output is paced as a large reply: true from when it reaches [`BULK_BYTES`] until it is empty.

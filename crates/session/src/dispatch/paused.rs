@@ -24,7 +24,7 @@ impl Session {
             return false;
         }
         self.input.seek(start);
-        self.is_paused = true;
+        self.next_command.pause();
         self.connection.judging_work = 0;
         // The signal makes sure that there is a next turn.
         self.connection.clients.all().signal(&self.connection.record);
@@ -39,12 +39,12 @@ impl Session {
     /// Whether the next command is waiting for the end of CLIENT PAUSE, or for the next turn. Call [`Session::resume`] in
     /// the first later turn without a pause.
     pub fn is_paused(&self) -> bool {
-        self.is_paused && !self.lease_wait.holds_command
+        self.next_command.awaits_resume()
     }
 
     /// Resumes decoding after CLIENT PAUSE has ended.
     pub fn resume(&mut self) {
-        self.is_paused = false;
+        self.next_command.resume();
         self.connection.set_paused(false);
     }
 
@@ -94,11 +94,11 @@ impl Session {
             _ if clients.all().pause().holds(false, clients.now_us()) => spec.name != "client|unpause",
             Some(may_write) => may_write,
             // As in Redis, a script that nobody has counts as a write.
-            None if self.has_probed => true,
+            None if !self.next_command.begin_probe() => true,
             None => {
                 let probe = self.start_probe(spec, start, host);
                 self.input.seek(start);
-                self.has_probed = true;
+
                 return ControlFlow::Break(Some(probe));
             }
         };
@@ -106,7 +106,7 @@ impl Session {
             return ControlFlow::Continue(());
         }
         self.input.seek(start);
-        self.is_paused = true;
+        self.next_command.pause();
         self.connection.set_paused(true);
         ControlFlow::Break(None)
     }

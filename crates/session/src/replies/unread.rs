@@ -110,7 +110,8 @@ impl Session {
         let (now_us, unsent) = (self.connection.clients.now_us(), self.replies.output_bytes());
         let awaits_cluster =
             self.unanswered() != 0 && !self.room.has_deferred_reads && !self.is_between_steps();
-        let waits_for_client = OUTPUT_PAUSE_BYTES <= unsent && !awaits_cluster && !self.is_paused;
+        let waits_for_client =
+            OUTPUT_PAUSE_BYTES <= unsent && !awaits_cluster && !self.next_command.is_paused();
         let here = (self.replies.first_ticket(), unsent);
         match self.flow {
             // Without unsent replies, the client waits for the answers to its earlier commands.

@@ -131,7 +131,7 @@ impl Session {
         // Any other command is still in the input: rewind to it and release its ticket.
         self.awaited = None;
         self.input.seek(self.input.last_start());
-        self.is_returned = true;
+        self.next_command.mark_returned();
         // The command gets a new entry when it is decoded again.
         if matches!(self.pending.get(&ticket), Some(Pending::Audit(_) | Pending::Piece)) {
             self.pending.remove(&ticket);
@@ -193,7 +193,7 @@ impl Session {
     #[inline]
     fn dispatch(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
         let args = self.input.args(start, self.connection.database);
-        let can_use_fast_path = !self.is_returned
+        let can_use_fast_path = !self.next_command.is_returned()
             && self.divided.is_none()
             && !self.batch.gap.is_open()
             && self.connection.can_use_fast_path();
@@ -236,7 +236,7 @@ impl Session {
         }
         if self.connection.clients.is_paused_for_split() && Self::waits_for_split(&dispatch) {
             self.input.seek(start);
-            self.is_paused = true;
+            self.next_command.pause();
             return None;
         }
         // A change of the functions waits under any order: an FCALL in flight could otherwise run the changed library.
@@ -272,7 +272,7 @@ impl Session {
         let queued =
             self.multi.as_ref().and_then(|_| dispatch.accepted()).filter(|spec| multi::is_queued(spec));
         // Do the bookkeeping once per command. One that was put back has been through it already.
-        if !core::mem::take(&mut self.is_returned) {
+        if !self.next_command.take_returned() {
             if let Some(spec) = dispatch.executes() {
                 // Check the pause before any side effect, because a held command is decoded again.
                 let clients = &self.connection.clients;
@@ -290,7 +290,8 @@ impl Session {
                     self.show_command(spec, start, host);
                 }
             }
-            (self.is_silent, self.has_probed) = (self.connection.take_silence(), false);
+            self.is_silent = self.connection.take_silence();
+            self.next_command.end_probe();
             if self.connection.is_tracking() {
                 // A transaction that is bound to abort reads nothing, so its keys are not tracked. The command has no
                 // ticket yet; it will get the next one.

@@ -25,7 +25,7 @@ impl Session {
             || !self.pending.is_empty()
             || self.has_pipelined_script();
         // Nothing may be popped or counted for a client that is gone. Redis also drops the commands of a paused one.
-        let is_paused = self.is_paused && self.connection.clients.is_paused_by_client();
+        let is_paused = self.next_command.is_paused() && self.connection.clients.is_paused_by_client();
         let is_waiting = self.is_blocked() || (self.is_subscriber() || is_paused) && !has_steps;
         if !has_commands || is_waiting || self.is_disconnected || end_us <= now_us {
             return false;

@@ -153,7 +153,7 @@ impl Session {
             && !connection.is_no_touch()
             && connection.import_mark == 0
             && !connection.clients.is_slow(0)
-            && !self.is_returned
+            && !self.next_command.is_returned()
             && self.multi.is_none()
             && self.divided.is_none()
             && self.due.is_none()

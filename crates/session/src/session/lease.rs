@@ -16,17 +16,6 @@ use ringfort_resp::{Command, CommandSpec, Scope};
 pub(crate) const NO_LEASE: &str = "CLUSTERDOWN this process reaches too few nodes to confirm its users and functions; \
                                    nothing was changed";
 
-/// What a session holds back for the lease.
-#[derive(Debug, Default)]
-pub(crate) struct LeaseWait {
-    /// Whether `Session::is_paused` is set for the lease.
-    pub(crate) holds_command: bool,
-    /// Since when the commands in the input have waited.
-    since_us: Option<u64>,
-    /// Whether the output has a message that the user may have lost the right to.
-    pub(crate) holds_output: bool,
-}
-
 impl Session {
     /// Decides on the command at `start` without a lease. Either the input is rewound so that the command is decoded again,
     /// or it goes on, with its refusal if there is one.
@@ -46,7 +35,7 @@ impl Session {
         if is_for_status(spec, args) || is_lost && is_diagnostic(spec, args) {
             return ControlFlow::Continue(None);
         }
-        let since_us = *self.lease_wait.since_us.get_or_insert_with(|| clients.now_us());
+
         let wait_us = match self.mode {
             Mode::Proxy if pubsub::is_subscribe(spec) => pubsub::SUBSCRIBE_WAIT_US,
             // The client may find another node. But closing at once would use up the few reconnections of redis-py.
@@ -54,10 +43,10 @@ impl Session {
             _ if self.batch.gap.contains(self.input.bytes().len() - start) => 0,
             _ => clients.all().lease_wait_us(),
         };
-        if is_lost && since_us + wait_us <= clients.now_us() {
+        if self.next_command.has_awaited_lease_for(wait_us, clients.now_us()) && is_lost {
             // The rest of a pipeline has waited as long, and a later command has not.
             if self.input.is_all_decoded() {
-                self.lease_wait.since_us = None;
+                self.next_command.reset_lease_wait();
             }
             let keyed = valid.filter(|spec| spec.scope != Scope::Connection);
             let moved = keyed.and_then(|spec| self.redirection_to_self(spec, args, host));
@@ -65,8 +54,7 @@ impl Session {
         }
         clients.await_lease(&self.connection.record);
         self.input.seek(start);
-        self.is_paused = true;
-        self.lease_wait.holds_command = true;
+        self.next_command.pause_for_lease();
         ControlFlow::Break(())
     }
 
@@ -91,25 +79,14 @@ impl Session {
     #[inline]
     pub(crate) fn hold_output_without_lease(&mut self) {
         if self.awaits_lease() {
-            self.lease_wait.holds_output = true;
+            self.is_output_held = true;
         }
     }
 
     /// Releases the held output under a lease, and disconnects the client if the lease is lost.
     pub(super) fn check_held_output(&mut self) {
-        self.lease_wait.holds_output = self.lease_wait.holds_output && self.awaits_lease();
-        self.is_disconnected |=
-            self.lease_wait.holds_output && self.connection.clients.all().has_lost_lease();
-    }
-
-    /// Lets a command that waits for the lease be decoded again. Returns whether there is one.
-    pub(super) fn release_held_command(&mut self) -> bool {
-        if self.connection.clients.has_lease() {
-            self.lease_wait.since_us = None;
-        }
-        let was_held = core::mem::take(&mut self.lease_wait.holds_command);
-        self.is_paused &= !was_held;
-        was_held
+        self.is_output_held = self.is_output_held && self.awaits_lease();
+        self.is_disconnected |= self.is_output_held && self.connection.clients.all().has_lost_lease();
     }
 }
 

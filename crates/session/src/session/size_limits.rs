@@ -62,7 +62,9 @@ impl Session {
     #[cold]
     fn refuse_large(&mut self, start: usize, bytes: usize) -> bool {
         // A command that was put back has been accepted already.
-        if bytes <= ClientMemory(self.connection.clients.all()).command_bytes_max() || self.is_returned {
+        if bytes <= ClientMemory(self.connection.clients.all()).command_bytes_max()
+            || self.next_command.is_returned()
+        {
             return false;
         }
         let Some(name) = self.input.name(start) else { return false };

@@ -130,7 +130,7 @@ impl Session {
     /// The command waits in its own pause, so it is decoded a second time if the save fails.
     #[cold]
     pub(crate) fn save_and_shut_down(&mut self, mode: StopMode, is_forced: bool, start: usize) {
-        if core::mem::take(&mut self.awaits_final_save) {
+        if self.next_command.take_final_save() {
             return self.refuse(None, FAILED);
         }
         let clients = Arc::clone(self.connection.clients.all());
@@ -148,8 +148,7 @@ impl Session {
             }
         }
         self.input.seek(start);
-        self.is_paused = true;
-        self.awaits_final_save = true;
+        self.next_command.pause_for_final_save();
         request_stop();
     }
 }
