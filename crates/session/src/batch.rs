@@ -183,7 +183,8 @@ impl Session {
         let has_input = self.input.may_have_command();
         self.is_ordered()
             && (self.replies.unanswered() != 0 || has_input && self.has_room())
-            && !(self.is_blocked() || self.is_closing || self.is_disconnected || self.is_input_ended)
+            && !self.is_blocked()
+            && self.ending.expects_input()
     }
 
     /// Whether the host can get another command of the batch.
@@ -201,7 +202,9 @@ impl Session {
 
     /// Whether the client must read before the next step. The reply to an EXEC can neither wait nor be discarded.
     fn has_unread_replies(&self) -> bool {
-        self.replies.output_bytes() >= OUTPUT_PAUSE_BYTES && !self.executes_ahead() && !self.is_closing
+        self.replies.output_bytes() >= OUTPUT_PAUSE_BYTES
+            && !self.executes_ahead()
+            && !self.ending.is_closing()
     }
 
     /// Forgets the last batch if all commands are answered.

@@ -125,7 +125,7 @@ impl Session {
         self.input.prepend(divided.next_piece());
         self.divided = Some(divided);
         // A client that has closed its connection gets the whole command executed, however long that takes.
-        self.departed_us = self.departed_us.map(|_| self.connection.clients.now_us());
+        self.ending.restart_departure(self.connection.clients.now_us());
         // A host that answers at once would otherwise execute all pieces in one turn.
         self.yield_before_next_command();
     }

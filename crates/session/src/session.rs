@@ -16,8 +16,9 @@
 mod answers;
 pub(crate) mod audit;
 mod blocked;
+mod closing;
 mod decode;
-mod departed;
+mod ending;
 pub(crate) mod fast_path;
 mod flush;
 mod host;
@@ -28,6 +29,7 @@ mod next_command;
 pub(crate) mod pending_reads;
 mod redirection;
 pub(crate) mod resends;
+mod signals;
 mod size_limits;
 
 pub use host::{Host, RingfortQuery};
@@ -48,7 +50,6 @@ use crate::replies::room::RoomState;
 use crate::replies::unread::Flow;
 use crate::replies::{ReplyQueue, pushes};
 use crate::{Slots, Ticket};
-use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{CommandSpec, Protocol};
 use ringfort_wire::MetaChange;
 use std::collections::BTreeMap;
@@ -179,12 +180,6 @@ pub struct Session {
     pub(crate) input: input::Input,
     pub(crate) flow: Flow,
     pub(crate) room: RoomState,
-    /// Whether decoding has stopped for good, after QUIT, a protocol error or [`Session::close`].
-    pub(crate) is_closing: bool,
-    /// Whether the client will send no more.
-    pub(crate) is_input_ended: bool,
-    /// When the connection was closed, µs; see [`Session::outlives_connection`].
-    pub(crate) departed_us: Option<u64>,
     /// A change for the meta group that the caller has not taken yet.
     meta_request: Option<(Ticket, MetaChange)>,
     pub(crate) cluster_query: Option<Box<AwaitedQuery>>,
@@ -193,13 +188,10 @@ pub struct Session {
     pub(crate) awaited: Option<Ticket>,
     /// The most recent blocking command. The session is blocked while this equals `awaited`.
     pub(crate) blocked: Option<Ticket>,
-    pops: blocked::PopsInFlight,
     pub(crate) hub_ops: hub_ops::HubOps,
     pub(crate) pushes: pushes::Pushes,
     /// Whether the reply of the command decoded last is dropped (CLIENT REPLY).
     pub(crate) is_silent: bool,
-    /// Whether the connection is to be dropped at once, without sending the remaining output.
-    pub(crate) is_disconnected: bool,
     /// Whether the output waits for the access lease, because it has a message that the user may have lost the right to.
     is_output_held: bool,
     /// See [`Session::is_bulk`].
@@ -210,6 +202,7 @@ pub struct Session {
     pipeline_max: usize,
     pub(crate) buffers: Buffers,
     pub(crate) next_command: next_command::NextCommand,
+    pub(crate) ending: ending::Ending,
     pub(crate) replies: ReplyQueue,
     pub(crate) recent_args: RecentArgs,
     pub(crate) pending: BTreeMap<Ticket, Pending>,
@@ -239,24 +232,20 @@ impl Session {
             input: input::Input::new(),
             flow: Flow::Moving,
             room: RoomState::default(),
-            is_closing: false,
-            is_input_ended: false,
-            departed_us: None,
             meta_request: None,
             cluster_query: None,
             awaited: None,
             blocked: None,
-            pops: blocked::PopsInFlight::default(),
             hub_ops: Default::default(),
             pushes: Default::default(),
             is_silent: false,
-            is_disconnected: false,
             is_output_held: false,
             is_bulk: false,
             counted: 0,
             pipeline_max: PIPELINE_MAX,
             buffers: Buffers::Freed,
             next_command: Default::default(),
+            ending: Default::default(),
             replies,
             recent_args: RecentArgs::default(),
             pending: BTreeMap::new(),
@@ -313,7 +302,7 @@ impl Session {
 
     /// Whether the caller should read the socket: not while too much is unanswered or unread.
     pub fn wants_input(&self) -> bool {
-        (self.has_room() && self.input.is_starved() || self.reads_ahead()) && !self.is_input_ended
+        (self.has_room() && self.input.is_starved() || self.reads_ahead()) && !self.ending.is_input_ended()
     }
 
     /// Appends bytes received from the client. Afterwards, call [`Session::next`] until it returns `None`.
@@ -326,7 +315,7 @@ impl Session {
             }
             bytes = rest;
         }
-        if self.is_closing || self.is_disconnected || bytes.is_empty() {
+        if !self.ending.is_open() || bytes.is_empty() {
             return;
         }
         self.buffers = Buffers::Used;
@@ -357,8 +346,7 @@ impl Session {
     /// Whether the session's state and limits allow it to decode another command.
     #[inline]
     pub(crate) fn has_room(&self) -> bool {
-        !self.is_closing
-            && !self.is_disconnected
+        self.ending.is_open()
             && self.awaited.is_none()
             && (!self.batch.is_closed() || self.replies.unanswered() == 0)
             && self.cross_slot.is_empty()
@@ -402,59 +390,6 @@ impl Session {
         });
     }
 
-    /// Sets the key under which the host stores this session. [`WorkerClients::take_signalled`] returns such keys.
-    pub fn set_key(&mut self, key: u64) {
-        self.connection.set_key(key);
-        // A signal sent before the key was set could not name this session.
-        self.process_signals();
-    }
-
-    /// Handles what other connections have signalled: CLIENT KILL, a revoked password, a changed user, redirected
-    /// invalidations and MONITOR lines.
-    pub fn process_signals(&mut self) {
-        if self.connection.is_killed() {
-            self.is_disconnected = true;
-        }
-        if self.connection.record.is_cut_off.load(Relaxed) {
-            self.disconnect_after_writes();
-        }
-        if self.connection.record.admission.take_revoked() {
-            self.handle_revocation();
-        }
-        if self.connection.record.admission.is_expelled() {
-            self.handle_expulsion();
-        }
-        if self.connection.record.admission.take_changed() {
-            self.handle_new_rights();
-        }
-        self.check_held_output();
-        self.report_writes_in_flight();
-        self.push_redirected();
-        let lines = self.connection.take_lines();
-        if !lines.is_empty() && self.takes_push(lines.len()) {
-            // Queue the lines behind outstanding replies, which may include the reply to MONITOR itself.
-            self.replies.write_raw(|out| out.extend_from_slice(&lines));
-            self.count_held();
-        }
-    }
-
-    /// Ends a wait for a cluster query or for the access lease, after a signal. Returns whether decoding may resume.
-    pub fn finish_wait(&mut self) -> bool {
-        self.finish_cluster_query() || self.next_command.retry_lease(self.connection.clients.has_lease())
-    }
-
-    /// Ends the session if the client has been idle for longer than the `timeout` setting, or if client and session
-    /// each wait for the other to read. Afterwards the session may be [over](Session::is_over) or may [drop
-    /// input](Session::drops_input).
-    pub fn disconnect_if_idle(&mut self) {
-        self.dismiss_if_deadlocked();
-        self.disconnect_if_stalled();
-        self.disconnect_if_slow(0);
-        if self.replies.unanswered() == 0 && !self.next_command.is_paused() && self.connection.is_idle() {
-            self.is_disconnected = true;
-        }
-    }
-
     /// Frees the buffers if the session holds no data and has had no input since the previous call. Returns whether it
     /// did.
     ///
@@ -490,25 +425,6 @@ impl Session {
             + self.recent_args.buffer_bytes()
     }
 
-    /// Stops decoding and drops unread input. The session ends once the outstanding replies are sent.
-    pub(crate) fn close(&mut self) {
-        self.is_closing = true;
-        self.divided = None;
-        self.input.clear();
-    }
-
-    /// Like [`Session::close`], but sends an error after the last reply.
-    pub(crate) fn close_with(&mut self, error: &str) {
-        self.replies.write(self.connection.protocol(), |w| w.error(error));
-        self.close();
-    }
-
-    /// Records the end of the client's input. The session ends once everything received is answered and the replies are
-    /// sent.
-    pub fn end_input(&mut self) {
-        self.is_input_ended = true;
-    }
-
     /// Returns the number of commands that are waiting for a reply.
     pub fn unanswered(&self) -> usize {
         self.replies.unanswered()
@@ -530,7 +446,7 @@ impl Session {
     /// Returns the bytes to send to the client. More may follow once these are sent.
     #[inline]
     pub fn output(&self) -> &[u8] {
-        if self.is_disconnected || self.is_output_held { &[] } else { self.replies.output() }
+        if self.ending.is_disconnected() || self.is_output_held { &[] } else { self.replies.output() }
     }
 
     /// Whether the output is paced as a large reply: true from when it reaches [`BULK_BYTES`] until it is empty.
@@ -555,21 +471,6 @@ impl Session {
             self.buffers = Buffers::Idle;
             self.free_buffers();
         }
-    }
-
-    /// Whether the host should close the connection now. Either the last reply is sent, or the client was disconnected,
-    /// for example for holding more than its share while all clients exceed
-    /// [`CLIENTS_BYTES_MAX`](crate::clients::CLIENTS_BYTES_MAX).
-    #[inline]
-    pub fn is_over(&self) -> bool {
-        let has_hung_up = self.has_hung_up();
-        let is_last = self.is_closing || (self.is_input_ended && self.input.is_starved()) || has_hung_up;
-        // The blocking command of a client that has hung up is never answered, so do not wait for it.
-        self.is_disconnected
-            || (is_last
-                && self.replies.unanswered() == usize::from(has_hung_up)
-                && self.replies.output_bytes() == 0
-                && !self.awaits_put_back())
     }
 }
 

@@ -4,11 +4,10 @@
 //! stays authenticated when its password changes, unless it was admitted by an outdated map (`clients/admissions.rs`).
 
 use crate::clients::Claim;
-use crate::connection::unauthenticated::Allowance;
 use crate::connection::{Connection, Outcome, SYNTAX};
 use crate::protected_mode::is_protected;
 use crate::session::NO_MAP;
-use crate::{Args, Host, Session};
+use crate::{Args, Host};
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::acl::DEFAULT_USER;
@@ -115,28 +114,6 @@ impl Connection {
     /// Admits the connection and fetches its rights. Returns `false` if `map`, or a newer one of the process, refuses it.
     fn claim(&mut self, claim: Claim<'_>, map: &ClusterMap) -> bool {
         self.clients.all().admit(&self.record, claim, map, self.clients.now_us()) && self.follow_user()
-    }
-}
-
-impl Session {
-    /// Handles the revocation of a connection that an outdated map admitted.
-    ///
-    /// The client's next command gets NOAUTH. A client that receives data without sending commands would never notice,
-    /// so its connection is closed, as Redis does when a user loses access to a channel.
-    #[cold]
-    pub(crate) fn handle_revocation(&mut self) {
-        // An awaited command may be a blocking pop or a pending subscription.
-        let is_waiting = self.awaited.is_some() && !self.awaits_change_of_access();
-        let connection = &self.connection;
-        self.is_disconnected |=
-            is_waiting || connection.is_subscriber || connection.is_monitor || connection.is_tracking();
-        self.input.allow(Allowance::Unauthenticated);
-    }
-
-    /// Whether the session waits for CONFIG SET or ACL, whose outcome the client must learn even if it locks itself out.
-    pub(crate) fn awaits_change_of_access(&self) -> bool {
-        let asked = self.awaited.and_then(|ticket| self.replies.asked(ticket));
-        asked.is_some_and(|asked| matches!(asked.spec.command, Command::Config | Command::Acl))
     }
 }
 

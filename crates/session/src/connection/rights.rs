@@ -7,7 +7,7 @@ use crate::commands::auth::concerns_only_itself;
 use crate::commands::blocking::Wait;
 use crate::connection::{Connection, Outcome};
 use crate::dispatch::Dispatch;
-use crate::{Args, Host, Session};
+use crate::{Args, Host};
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_wire::acl::{Denial, Reason, Rights};
 use std::sync::Arc;
@@ -94,32 +94,10 @@ impl Connection {
         line.pop();
         line
     }
-}
-
-impl Session {
-    /// Ends what the connection's changed user may no longer receive. The hub checks subscriptions and a blocking command.
-    #[cold]
-    pub(crate) fn handle_new_rights(&mut self) {
-        let Some(rights) = self.connection.newest_rights() else { return };
-        let may_monitor = || rights.judge(Command::Monitor.spec(), 1, &|_| &[], &mut 0).is_ok();
-        self.is_disconnected |= self.connection.is_monitor && !may_monitor();
-        // The hub may have a subscription that it has not confirmed yet, for which the session is waiting.
-        self.hub_ops.has_new_rights = self.connection.is_subscriber || self.awaited.is_some();
-    }
-
-    /// Closes the connection of a deleted user.
-    #[cold]
-    pub(crate) fn handle_expulsion(&mut self) {
-        self.handle_revocation();
-        // A read in flight could return what is written after the deletion.
-        self.is_disconnected |= self.replies.unanswered() > 0 && !self.awaits_change_of_access();
-        // The replies that are ready are still sent, and that of a user that has deleted itself.
-        self.close();
-    }
 
     /// Judges a blocking command again, by the rights that its user has now.
     pub(crate) fn judge_wait(&self, wait: &Wait) -> Option<(Arc<Rights>, Denial)> {
-        let rights = self.connection.newest_rights()?;
+        let rights = self.newest_rights()?;
         let denial = wait.judge(&rights).err()?;
         Some((rights, denial))
     }

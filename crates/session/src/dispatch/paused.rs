@@ -60,7 +60,7 @@ impl Session {
         // A blocked client writes only while it claims an element.
         let is_waiting = |ticket| self.blocked == Some(ticket) && self.blocking().is_blocked();
         let is_write = |spec: &CommandSpec| spec.is_write || pubsub::is_publication(spec);
-        self.has_pops_in_flight()
+        self.ending.has_pops_in_flight()
             || self.replies.unanswered_commands().any(|(ticket, spec)| is_write(spec) && !is_waiting(ticket))
     }
 

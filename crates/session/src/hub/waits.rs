@@ -205,7 +205,7 @@ impl Hub {
             // A claim that has begun was allowed, and what it has taken must reach the client.
             EarlierWrites::Committed
                 if !waiter.has_claimed(self.now_us)
-                    && let Some((rights, denial)) = session.judge_wait(&waiter.wait) =>
+                    && let Some((rights, denial)) = session.connection.judge_wait(&waiter.wait) =>
             {
                 Next::error(&session.connection.deny(&rights, &denial))
             }

@@ -63,7 +63,7 @@ impl Session {
         if !self.connection.clients.has_lease() && self.has_pubsub_limit() {
             self.hold_output_without_lease();
         }
-        !self.is_closing && !self.is_disconnected
+        self.ending.is_open()
     }
 
     /// Applies the `pubsub` class of `client-output-buffer-limit`, as if `coming_bytes` were unsent too.
@@ -88,7 +88,7 @@ impl Session {
             && limit.soft_s.max(1)
                 <= now_us.saturating_sub(*self.pushes.slow_since_us.get_or_insert(now_us)) / 1_000_000;
         let is_limited = self.has_pubsub_limit() || !self.pushes.held.is_empty();
-        if is_limited && !self.is_disconnected && (limit.hard_bytes < unsent || is_slow_for_long) {
+        if is_limited && !self.ending.is_disconnected() && (limit.hard_bytes < unsent || is_slow_for_long) {
             let client = &self.connection.record.address.peer;
             tracing::warn!(%client, unsent, "a subscriber or monitor reads too slowly and is disconnected; see client-output-buffer-limit");
             self.disconnect_for(DisconnectReason::Slow);
@@ -101,13 +101,13 @@ impl Session {
     }
 
     pub(crate) fn disconnect_for(&mut self, why: DisconnectReason) {
-        if !self.is_disconnected {
+        if !self.ending.is_disconnected() {
             self.connection.clients.all().pushes().count_disconnect(why);
         }
         match why {
             // Under RESP3 a subscriber may write too.
             DisconnectReason::Missed => self.disconnect_after_writes(),
-            _ => self.is_disconnected = true,
+            _ => self.ending.disconnect(),
         }
     }
 

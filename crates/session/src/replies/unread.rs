@@ -46,13 +46,13 @@ pub(crate) enum Flow {
 impl Session {
     /// Whether the session is closing and reads only to discard input, so that the client can get to its replies.
     pub fn drops_input(&self) -> bool {
-        self.is_closing && !self.output().is_empty()
+        self.ending.is_closing() && !self.output().is_empty()
     }
 
     /// Whether the session has ended with an error while the client may still be writing. The host must then go on
     /// discarding input after the last reply: closing would reset the connection before the client has read the error.
     pub fn is_dismissed(&self) -> bool {
-        matches!(self.flow, Flow::Dismissed { .. }) && !self.is_disconnected
+        matches!(self.flow, Flow::Dismissed { .. }) && !self.ending.is_disconnected()
     }
 
     pub(crate) fn mark_dismissed(&mut self) {
@@ -77,7 +77,7 @@ impl Session {
             && self.input.undecoded_bytes() < BATCH_BYTES_MAX
             && self.connection.is_authenticated()
             && !(self.is_blocked() || self.room.is_limited)
-            && !(self.is_closing || self.is_disconnected || self.is_input_ended)
+            && self.ending.expects_input()
     }
 
     /// Whether to execute although replies are piling up.
@@ -101,7 +101,7 @@ impl Session {
     fn is_backed_up(&self) -> bool {
         OUTPUT_PAUSE_BYTES <= self.replies.output_bytes()
             && self.connection.is_authenticated()
-            && !self.is_disconnected
+            && !self.ending.is_disconnected()
     }
 
     /// Dismisses a client that has been deadlocked for [`DEADLOCK_US`], and disconnects a dismissed one that still
@@ -116,12 +116,16 @@ impl Session {
         match self.flow {
             // Without unsent replies, the client waits for the answers to its earlier commands.
             Flow::Dismissed { since_us, unsent: then } if then == unsent && unsent != 0 => {
-                self.is_disconnected |= since_us + DISMISSED_US <= now_us
+                if since_us + DISMISSED_US <= now_us {
+                    self.ending.disconnect();
+                }
             }
             // The dismissed client is reading, so restart its timer.
             Flow::Dismissed { .. } => self.flow = Flow::Dismissed { since_us: now_us, unsent },
             // No deadlock while the session can still read, or once the client has finished writing.
-            _ if !waits_for_client || self.wants_input() || self.is_input_ended => self.flow = Flow::Moving,
+            _ if !waits_for_client || self.wants_input() || self.ending.is_input_ended() => {
+                self.flow = Flow::Moving
+            }
             // The deferred reads wait for the cluster or for memory, and not for the client.
             _ if self.room.has_deferred_reads && self.executes_ahead() => self.flow = Flow::Moving,
             Flow::Stuck { since_us, at } if at == here => {
@@ -136,7 +140,8 @@ impl Session {
     /// Records that the session holds `held` bytes, and enforces the limits for all clients and for this one.
     #[inline(never)]
     pub(crate) fn bound_held(&mut self, held: usize) {
-        if self.connection.clients.all().count_held(&mut self.counted, held) && !self.is_disconnected {
+        if self.connection.clients.all().count_held(&mut self.counted, held) && !self.ending.is_disconnected()
+        {
             self.disconnect_for_memory();
         } else if OUTPUT_BYTES_MAX < self.replies.output_bytes() + self.replies.waiting_bytes()
             && !matches!(self.flow, Flow::Dismissed { .. })
@@ -157,7 +162,7 @@ impl Session {
         if self.has_pubsub_limit() {
             self.disconnect_for(DisconnectReason::Slow);
         }
-        self.is_disconnected = true;
+        self.ending.disconnect();
         self.input.free_buffer();
         self.divided = None;
         self.replies.drop_all();

@@ -350,7 +350,7 @@ impl Session {
             Dispatch::Fails(spec, error) => self.refuse(Some(spec), &error),
             Dispatch::Error(spec, error) => self.reject(spec, &error),
             // No leader may count a client that is gone among the subscribers.
-            Dispatch::Connection(spec) if self.departed_us.is_some() && pubsub::is_subscription(spec) => {
+            Dispatch::Connection(spec) if self.ending.has_departed() && pubsub::is_subscription(spec) => {
                 self.close()
             }
             Dispatch::Connection(spec) if pubsub::is_hub_op(spec) => self.defer(spec, start),
@@ -378,7 +378,7 @@ impl Session {
             }
             Dispatch::Http => {
                 self.connection.warn_of_http();
-                self.is_disconnected = true;
+                self.ending.disconnect();
             }
         }
         None

@@ -312,7 +312,7 @@ impl Session {
 
     /// Like [`Session::wants_input`], for a host that buffers up to `bytes_max` bytes before it decodes them.
     pub fn takes_more(&self, bytes_max: usize) -> bool {
-        self.input.undecoded_bytes() < bytes_max && !self.is_input_ended && self.has_room()
+        self.input.undecoded_bytes() < bytes_max && !self.ending.is_input_ended() && self.has_room()
     }
 }
 

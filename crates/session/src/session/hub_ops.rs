@@ -214,7 +214,7 @@ impl Session {
     /// Marks the client as gone. Returns whether publications are still waiting for its writes, which are executed
     /// regardless.
     pub(crate) fn abandon(&mut self) -> bool {
-        self.is_disconnected = true;
+        self.ending.disconnect();
         let publishes = |multi: &Transaction| multi.publications().next().is_some();
         self.hub_ops.queue.iter().any(|(_, hub_op)| hub_op.publishes())
             || matches!(&self.due, Some(Due::Finish(_, multi, _)) if publishes(multi))

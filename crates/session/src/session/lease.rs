@@ -86,7 +86,9 @@ impl Session {
     /// Releases the held output under a lease, and disconnects the client if the lease is lost.
     pub(super) fn check_held_output(&mut self) {
         self.is_output_held = self.is_output_held && self.awaits_lease();
-        self.is_disconnected |= self.is_output_held && self.connection.clients.all().has_lost_lease();
+        if self.is_output_held && self.connection.clients.all().has_lost_lease() {
+            self.ending.disconnect();
+        }
     }
 }
 

@@ -77,7 +77,7 @@ impl Session {
     /// Ends the connection. A library resends what is unanswered then, so a pipeline with writes gets its replies first.
     pub(crate) fn disconnect_after_writes(&mut self) {
         if self.replies.writes == 0 || self.is_pipeline_answered() {
-            self.is_disconnected = true;
+            self.ending.disconnect();
         } else {
             self.end_input();
         }

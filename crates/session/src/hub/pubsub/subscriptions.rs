@@ -83,7 +83,7 @@ impl Hub {
         };
         if [Topic::Channel, Topic::Pattern, Topic::Shard].into_iter().any(has_lost) {
             self.leave_all(client);
-            session.is_disconnected = true;
+            session.ending.disconnect();
         }
     }
 

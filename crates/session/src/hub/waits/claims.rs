@@ -196,7 +196,7 @@ impl Hub {
         // Only a pop or the claim of a lock can be abandoned. Any other claim cannot be undone, and the host answers it by its own deadline.
         let until_us = match goal.has_put_back() {
             true => {
-                session.begin_pop();
+                session.ending.begin_pop(session.connection.clients.now_us());
                 // A pop that is given up ends in an error, so it gets as much time as any other write.
                 let late_us = if goal == Goal::Lock { PATIENCE_US } else { self.deadline_us };
                 let until_us = waiter.end_us.saturating_add(late_us).max(self.now_us + PATIENCE_US);
@@ -279,7 +279,7 @@ impl Hub {
 
 fn end_pop(client: u64, clients: &mut impl HubClients) {
     if let Some(session) = clients.session(client) {
-        session.end_pop();
+        session.ending.end_pop();
     }
 }
 

@@ -170,7 +170,7 @@ fn commands_of_the_connection_and_of_the_hub_wait_for_the_batch() {
         assert_eq!(client.answer_last(OK), "set b", "{command}");
         let session = &client.session;
         let has_started =
-            session.has_hub_ops() || session.is_closing || session.protocol() != Protocol::Resp2;
+            session.has_hub_ops() || session.ending.is_closing() || session.protocol() != Protocol::Resp2;
         assert!(!has_started && session.connection.is_batched(), "{command}");
         assert_eq!(client.answer_last(OK), "", "{command}");
         assert!(client.session.input.is_all_decoded(), "{command} is not decoded");
