@@ -334,7 +334,7 @@ impl Session {
             _ => !spec.is_write && (slots != Slots::Many || spec.can_split(args.len(), |i| args.get(i))),
         };
         // A reply to an awaited command is worked on before anything else may follow. A leader accepts only a plain write.
-        let is_special = self.awaited.is_some() || args.is_acceptable || args.wants_report;
+        let is_special = self.awaited.ticket().is_some() || args.is_acceptable || args.wants_report;
         match self.pending.get(&ticket) {
             _ if slots == Slots::None => Kind::Alone,
             _ if is_read => Kind::Read,

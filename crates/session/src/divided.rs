@@ -83,7 +83,7 @@ impl Session {
         if let Some(divided) = &mut self.divided {
             divided.is_silent |= self.is_silent;
             self.pending.insert(ticket, Pending::Piece);
-            self.awaited = Some(ticket);
+            self.awaited.begin(ticket);
         }
     }
 

@@ -255,7 +255,7 @@ impl Session {
                 // The connection's own commands run when the reply arrives, and later commands must see their effects.
                 // Held MONITOR lines are shown then too, and later lines must follow them.
                 if multi.is_mixed || multi.has_monitored_scripts {
-                    self.awaited = Some(ticket);
+                    self.awaited.begin(ticket);
                 }
                 // No command may overtake a distributed transaction, which is not sent as one request. A script may turn out
                 // to need one.

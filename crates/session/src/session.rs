@@ -15,7 +15,7 @@
 
 mod answers;
 pub(crate) mod audit;
-mod blocked;
+mod awaited;
 mod closing;
 mod decode;
 mod ending;
@@ -183,11 +183,6 @@ pub struct Session {
     /// A change for the meta group that the caller has not taken yet.
     meta_request: Option<(Ticket, MetaChange)>,
     pub(crate) cluster_query: Option<Box<AwaitedQuery>>,
-    /// A command that later ones depend on, such as a meta request or WATCH. Nothing more is decoded until it is
-    /// answered.
-    pub(crate) awaited: Option<Ticket>,
-    /// The most recent blocking command. The session is blocked while this equals `awaited`.
-    pub(crate) blocked: Option<Ticket>,
     pub(crate) hub_ops: hub_ops::HubOps,
     pub(crate) pushes: pushes::Pushes,
     /// Whether the reply of the command decoded last is dropped (CLIENT REPLY).
@@ -203,6 +198,7 @@ pub struct Session {
     pub(crate) buffers: Buffers,
     pub(crate) next_command: next_command::NextCommand,
     pub(crate) ending: ending::Ending,
+    pub(crate) awaited: awaited::Awaited,
     pub(crate) replies: ReplyQueue,
     pub(crate) recent_args: RecentArgs,
     pub(crate) pending: BTreeMap<Ticket, Pending>,
@@ -234,8 +230,6 @@ impl Session {
             room: RoomState::default(),
             meta_request: None,
             cluster_query: None,
-            awaited: None,
-            blocked: None,
             hub_ops: Default::default(),
             pushes: Default::default(),
             is_silent: false,
@@ -246,6 +240,7 @@ impl Session {
             buffers: Buffers::Freed,
             next_command: Default::default(),
             ending: Default::default(),
+            awaited: Default::default(),
             replies,
             recent_args: RecentArgs::default(),
             pending: BTreeMap::new(),
@@ -347,7 +342,7 @@ impl Session {
     #[inline]
     pub(crate) fn has_room(&self) -> bool {
         self.ending.is_open()
-            && self.awaited.is_none()
+            && self.awaited.ticket().is_none()
             && (!self.batch.is_closed() || self.replies.unanswered() == 0)
             && self.cross_slot.is_empty()
             && !self.next_command.is_paused()

@@ -3,8 +3,8 @@
 use crate::clients::AclLog;
 use crate::connection::{Connection, NOT_INTEGER, Outcome, integer, subcommand_error};
 use crate::dispatch::Dispatch;
-use crate::session::{NO_MAP, Pending};
-use crate::{Args, Host, Session, Ticket};
+use crate::session::NO_MAP;
+use crate::{Args, Host};
 use ringfort_resp::commands::{self, acl_categories, write_help, wrong_arity_error};
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
 use ringfort_wire::acl::{Reason, Request, Selector, User};
@@ -26,16 +26,6 @@ pub(crate) fn classify(spec: &'static CommandSpec, args: Args<'_>) -> Dispatch {
     match request {
         Ok(request) => Dispatch::MetaRequest(spec, MetaChange::UserRequest(request)),
         Err(error) => Dispatch::error(spec, error),
-    }
-}
-
-impl Session {
-    /// If the meta request is an ACL DELUSER, keeps its reply: how many of the names this process knows as users.
-    pub(crate) fn record_deletion(&mut self, ticket: Ticket, write: &MetaChange, host: &dyn Host) {
-        if let (MetaChange::UserRequest(Request::Delete(names)), Some(map)) = (write, host.map()) {
-            let count = names.iter().filter(|name| map.user_line(name).is_some()).count();
-            self.pending.insert(ticket, Pending::Deletion(count));
-        }
     }
 }
 
@@ -191,4 +181,12 @@ fn log(option: Option<&[u8]>, log: &mut AclLog, now_ms: u64, out: &mut ReplyWrit
         }
     }
     Ok(())
+}
+
+/// If the meta request is an ACL DELUSER, returns its reply: how many of the names this process knows as users.
+pub(crate) fn deleted_users(write: &MetaChange, host: &dyn Host) -> Option<usize> {
+    let (MetaChange::UserRequest(Request::Delete(names)), Some(map)) = (write, host.map()) else {
+        return None;
+    };
+    Some(names.iter().filter(|name| map.user_line(name).is_some()).count())
 }

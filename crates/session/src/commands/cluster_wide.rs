@@ -74,7 +74,7 @@ impl Session {
         let waiter = Waiter { query, client: self.id(), rights, outcome: Arc::clone(&outcome) };
         if self.connection.clients.all().cluster_queries().push(waiter) {
             // A later command could change the protocol, or this client's own line of the list.
-            self.awaited = Some(ticket);
+            self.awaited.begin(ticket);
             self.cluster_query = Some(Box::new(AwaitedQuery { ticket, reply, outcome }));
         } else {
             self.answer_error(ticket, "TRYAGAIN too many commands are waiting for the other processes");

@@ -5,8 +5,8 @@ use super::script;
 use crate::connection::{Outcome, subcommand_error};
 use crate::dispatch::Dispatch;
 use crate::functions::named;
-use crate::session::{NO_MAP, Pending};
-use crate::{Answer, Args, Host, Mode, Session, Slots, Ticket};
+use crate::session::NO_MAP;
+use crate::{Args, Host, Mode, Slots};
 use ringfort_lua::Flags;
 use ringfort_rdb::{PayloadError, ReadError};
 use ringfort_resp::glob::Glob;
@@ -197,22 +197,8 @@ pub(crate) fn write_stats(running: Option<&[u8]>, counts: [usize; 2], out: &mut 
     }
 }
 
-impl Session {
-    /// If the meta request is a FUNCTION LOAD, keeps the library's name, which becomes the reply.
-    pub(crate) fn record_load(&mut self, ticket: Ticket, spec: &CommandSpec, write: &MetaChange) {
-        if let ("load", MetaChange::Functions(change)) = (spec.short_name(), write) {
-            self.pending.extend(
-                change.libraries.first().map(|library| (ticket, Pending::Load(library.name.clone()))),
-            );
-        }
-    }
-
-    pub(crate) fn answer_load(&mut self, ticket: Ticket, name: &[u8], answer: Answer<'_>) {
-        if answer.bytes().starts_with(b"-") {
-            return self.answer_with(ticket, answer);
-        }
-        let mut reply = Vec::new();
-        ReplyWriter::new(&mut reply, self.protocol()).bulk(name);
-        self.answer(ticket, &reply);
-    }
+/// If the meta request is a FUNCTION LOAD, returns the library's name, which becomes the reply.
+pub(crate) fn loaded_library(spec: &CommandSpec, write: &MetaChange) -> Option<Text> {
+    let ("load", MetaChange::Functions(change)) = (spec.short_name(), write) else { return None };
+    change.libraries.first().map(|library| library.name.clone())
 }

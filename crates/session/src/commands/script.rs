@@ -230,7 +230,9 @@ impl Session {
         job.monitor_line = line;
         let next = self.start_job(job, spec, start);
         // A script that stays in its slot is a single request, which nothing can overtake, so decoding may continue.
-        self.awaited.take_if(|_| !is_awaited);
+        if !is_awaited {
+            self.awaited.cancel();
+        }
         Some(next)
     }
 
@@ -336,7 +338,7 @@ impl Session {
 
     fn start_job(&mut self, job: Box<Job>, spec: &'static CommandSpec, start: usize) -> Next {
         let ticket = self.expect(spec, start);
-        self.awaited = Some(ticket);
+        self.awaited.begin(ticket);
         self.keep_job(ticket, job);
         Next::Exec(ticket)
     }
@@ -402,7 +404,7 @@ impl Session {
         if let Some(line) = job.monitor_line {
             self.connection.show([line]);
         }
-        self.awaited.take_if(|awaited| *awaited == ticket);
+        self.awaited.end(ticket);
         let is_next = self.replies.is_next(ticket);
         // An empty reply ends a job that only prepares a script, which is answered elsewhere. Nothing is counted.
         if let Some(asked) = self.replies.answer(ticket, Answer::Copied(&reply))

@@ -58,7 +58,8 @@ impl Session {
 
     fn has_writes_in_flight(&self) -> bool {
         // A blocked client writes only while it claims an element.
-        let is_waiting = |ticket| self.blocked == Some(ticket) && self.blocking().is_blocked();
+        let is_waiting =
+            |ticket| self.awaited.is_blocking(ticket) && self.connection.record.blocking.is_blocked();
         let is_write = |spec: &CommandSpec| spec.is_write || pubsub::is_publication(spec);
         self.ending.has_pops_in_flight()
             || self.replies.unanswered_commands().any(|(ticket, spec)| is_write(spec) && !is_waiting(ticket))

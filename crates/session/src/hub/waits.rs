@@ -187,7 +187,7 @@ impl Hub {
         let Some(session) = clients.session(waiter.caller.client).filter(|session| !session.is_gone()) else {
             return self.dismiss(&waiter);
         };
-        let unblocked = session.blocking().unblocked();
+        let unblocked = session.connection.record.blocking.unblocked();
         let earlier_writes = match waiter.wait.goal.awaits_commits() {
             true => session.connection.acknowledgement.take_earlier_writes(),
             false => EarlierWrites::Committed,
@@ -225,7 +225,7 @@ impl Hub {
                 }
                 // Show the client as blocked only once its first attempt has found nothing.
                 if waiter.is_settled {
-                    session.blocking().begin();
+                    session.connection.record.blocking.begin();
                 }
                 waiter.timer_us = at_us;
                 self.waits.timers.insert((at_us, number));

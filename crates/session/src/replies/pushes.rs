@@ -117,7 +117,7 @@ impl Session {
         self.pushes.exec_end = Some(last);
         self.pushes.hold_for(last);
         // Stop decoding, or a pipeline of transactions could hold the pushes back for ever.
-        self.awaited = Some(last);
+        self.awaited.begin(last);
     }
 
     /// Holds the next message back if the client has a PUBLISH in flight. It may be the client's own, which follows the

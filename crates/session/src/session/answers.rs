@@ -20,7 +20,10 @@ impl Session {
     #[inline]
     pub fn answer_with(&mut self, ticket: Ticket, reply: Answer<'_>) {
         // Most writes answer `+OK`, which needs no buffer and is too small to matter for the memory accounting.
-        if matches!(reply, Answer::Copied(replies::OK)) && self.awaited.is_none() && self.pending.is_empty() {
+        if matches!(reply, Answer::Copied(replies::OK))
+            && self.awaited.ticket().is_none()
+            && self.pending.is_empty()
+        {
             let is_next = self.replies.is_next(ticket);
             if let Some(asked) = self.replies.answer_ok(ticket) {
                 self.answered(&asked, None, replies::OK.len(), is_next);
@@ -47,7 +50,7 @@ impl Session {
             // A final `+OK` takes the fast path, which does not check whether it ends a script that has crossed slots.
             return self.follow_cross_slot();
         }
-        self.awaited = self.awaited.filter(|awaited| *awaited != ticket);
+        self.awaited.end(ticket);
         let error = match reply {
             Answer::Copied(reply) => reply.strip_prefix(b"-"),
             Answer::Shared(_) => None,
@@ -133,8 +136,14 @@ impl Session {
             Pending::Joined(joined) => self.answer_joined(ticket, *joined, &answer),
             Pending::Audit(audit) => self.answer_audited(ticket, *audit, answer),
             Pending::Piece => self.answer_piece(ticket, &answer.bytes()),
-            Pending::Load(name) => self.answer_load(ticket, &name, answer),
-            Pending::Deletion(_) if answer.bytes().starts_with(b"-") => self.answer_with(ticket, answer),
+            Pending::Load(_) | Pending::Deletion(_) if answer.bytes().starts_with(b"-") => {
+                self.answer_with(ticket, answer)
+            }
+            Pending::Load(name) => {
+                let mut reply = Vec::new();
+                ReplyWriter::new(&mut reply, self.protocol()).bulk(&name);
+                self.answer(ticket, &reply);
+            }
             Pending::Deletion(count) => self.answer(ticket, format!(":{count}\r\n").as_bytes()),
         }
     }
@@ -255,5 +264,32 @@ impl Session {
             let us = if asked.spec.is_blocking { 0 } else { us };
             Sample::new(&self.connection, keys, us, self.recent_args.command_bytes(asked.args) + reply_bytes)
         });
+    }
+
+    /// Decodes nothing more until the command that [`Session::next`] returned last, with this ticket, is answered. A
+    /// host calls this for a command that it executes in several steps, which later commands must not overtake.
+    pub fn await_reply(&mut self, ticket: Ticket) {
+        self.awaited.begin(ticket);
+    }
+
+    /// Marks the command with this ticket as blocking. Until it is answered nothing is decoded, and a client that
+    /// closes its side of the connection counts as gone.
+    pub fn block(&mut self, ticket: Ticket) {
+        self.awaited.block(ticket);
+    }
+
+    /// Whether a blocking command is unanswered.
+    pub fn is_blocked(&self) -> bool {
+        self.awaited.is_blocked()
+    }
+
+    /// Ends the blocked state; call it before answering. The time spent blocked counts neither as latency nor as idle
+    /// time.
+    pub(crate) fn end_wait(&mut self) {
+        self.connection.record.blocking.end();
+        if let Some(asked) = self.replies.oldest().filter(|_| self.is_blocked()) {
+            self.connection.asked(asked.spec);
+            self.replies.restart_oldest(self.connection.clients.now_us());
+        }
     }
 }

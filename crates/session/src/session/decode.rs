@@ -2,7 +2,7 @@
 
 use super::{Due, Handed, Host, Mode, Next, Pending, Session};
 use crate::commands::memory::MemoryStats;
-use crate::commands::{auth, info, pubsub, tracking};
+use crate::commands::{acl, auth, function, info, pubsub, tracking};
 use crate::dispatch::distributed::needs_order;
 use crate::dispatch::{CROSSSLOT, Dispatch, classify};
 use crate::divided::fits_a_request;
@@ -63,7 +63,7 @@ impl Session {
                 let keys = args.rest().map(<[u8]>::to_vec).collect();
                 self.pending.insert(ticket, Pending::Watch(args.database, keys));
                 // A later command must not run before the versions of the watched keys are known.
-                self.awaited = Some(ticket);
+                self.awaited.begin(ticket);
             }
             _ => {}
         }
@@ -122,14 +122,15 @@ impl Session {
     /// the same ticket. The host may do that only while it has another command of the session that is no part of a batch.
     pub fn return_command(&mut self) {
         debug_assert!(!self.batch.is_closed(), "a step of a batch has nothing to wait for");
-        let ticket = self.cross_slot.sent().or(self.awaited).unwrap_or_else(|| self.replies.last_ticket());
+        let ticket =
+            self.cross_slot.sent().or(self.awaited.ticket()).unwrap_or_else(|| self.replies.last_ticket());
         // An EXEC or a script job cannot be decoded again, because its state has moved to `pending`.
         if matches!(self.pending.get(&ticket), Some(Pending::Exec(_) | Pending::Script(_))) {
             self.due = Some(Due::Again(ticket));
             return;
         }
         // Any other command is still in the input: rewind to it and release its ticket.
-        self.awaited = None;
+        self.awaited.cancel();
         self.input.seek(self.input.last_start());
         self.next_command.mark_returned();
         // The command gets a new entry when it is decoded again.
@@ -265,7 +266,7 @@ impl Session {
         if must_wait {
             // Rewind before any side effect, and decode the command again when the earlier ones are answered.
             self.input.seek(start);
-            self.awaited = Some(self.replies.last_unanswered());
+            self.awaited.begin(self.replies.last_unanswered());
             return None;
         }
         // Inside MULTI, some errors are queued too, because Redis reports them only at EXEC.
@@ -337,12 +338,13 @@ impl Session {
             Dispatch::Transaction(spec) => return self.transact(spec, start, host).map(Next::Exec),
             Dispatch::MetaRequest(spec, write) => {
                 let ticket = self.expect(spec, start);
-                self.record_load(ticket, spec, &write);
-                self.record_deletion(ticket, &write, host);
+                let load = function::loaded_library(spec, &write).map(Pending::Load);
+                let pending = load.or_else(|| acl::deleted_users(&write, host).map(Pending::Deletion));
+                self.pending.extend(pending.map(|pending| (ticket, pending)));
                 self.audit(ticket, Event::of_change(&write, self.asked_ms(ticket)));
                 self.meta_request = Some((ticket, write));
                 // Later commands must see the change, so stop decoding until it is answered.
-                self.awaited = Some(ticket);
+                self.awaited.begin(ticket);
             }
             Dispatch::Reply(spec, reply) => self.answer_at_once(spec, start, reply),
             Dispatch::CrossSlot(spec) => self.reject(Some(spec), CROSSSLOT),

@@ -65,12 +65,6 @@ impl Session {
             || self.has_tracked()
     }
 
-    /// Decodes nothing more until the command that [`Session::next`] returned last, with this ticket, is answered. A
-    /// host calls this for a command that it executes in several steps, which later commands must not overtake.
-    pub fn await_reply(&mut self, ticket: Ticket) {
-        self.awaited = Some(ticket);
-    }
-
     /// Leaves the command that starts at `start` to the hub.
     pub(crate) fn defer(&mut self, spec: &'static CommandSpec, start: usize) {
         let hub_op = pubsub::hub_op(spec, self.input.args(start, 0));
@@ -95,7 +89,7 @@ impl Session {
         }
         // Publications are pipelined up to a limit. Any other operation stops decoding until it is answered.
         if !matches!(hub_op, HubOp::Publish(_)) || PUBLISHING_BYTES_MAX <= self.executing_bytes {
-            self.awaited = Some(ticket);
+            self.awaited.begin(ticket);
         }
         self.hub_ops.queue.push_back((ticket, hub_op));
     }
@@ -182,17 +176,20 @@ impl Session {
     #[inline]
     pub(crate) fn await_publication(&mut self) -> Option<Ticket> {
         let ticket = self.hub_ops.last_publication.filter(|ticket| !self.replies.is_answered(*ticket))?;
-        match self.awaited {
+        match self.awaited.ticket() {
             Some(later) if ticket < later => {
                 self.hub_ops.queue.back().is_some_and(|(queued, _)| *queued == later).then_some(ticket)
             }
-            _ => Some(*self.awaited.insert(ticket)),
+            _ => {
+                self.awaited.begin(ticket);
+                Some(ticket)
+            }
         }
     }
 
     /// Releases the accounting for names, just before the hub answers the awaited operation.
     pub(crate) fn end_hub_op(&mut self, ticket: Ticket) {
-        if self.awaited == Some(ticket) {
+        if self.awaited.ticket() == Some(ticket) {
             self.executing_bytes -= core::mem::take(&mut self.hub_ops.name_bytes);
         }
     }

@@ -206,7 +206,7 @@ impl Session {
     /// Whether nothing but a partition's reply ends a command. The hub and the meta group have deadlines of their own.
     fn awaits_partition(&self, ticket: Ticket, spec: &CommandSpec) -> bool {
         spec.scope != Scope::Connection
-            && self.blocked != Some(ticket)
+            && !self.awaited.is_blocking(ticket)
             && self.queued_hub_op(ticket).is_none()
     }
 }

@@ -54,7 +54,7 @@ impl Session {
     #[cold]
     fn handle_revocation(&mut self) {
         // An awaited command may be a blocking pop or a pending subscription.
-        let is_waiting = self.awaited.is_some() && !self.awaits_change_of_access();
+        let is_waiting = self.awaited.ticket().is_some() && !self.awaits_change_of_access();
         let connection = &self.connection;
         if is_waiting || connection.is_subscriber || connection.is_monitor || connection.is_tracking() {
             self.ending.disconnect();
@@ -83,12 +83,12 @@ impl Session {
             self.ending.disconnect();
         }
         // The hub may have a subscription that it has not confirmed yet, for which the session is waiting.
-        self.hub_ops.has_new_rights = self.connection.is_subscriber || self.awaited.is_some();
+        self.hub_ops.has_new_rights = self.connection.is_subscriber || self.awaited.ticket().is_some();
     }
 
     /// Whether the session waits for CONFIG SET or ACL, whose outcome the client must learn even if it locks itself out.
     fn awaits_change_of_access(&self) -> bool {
-        let asked = self.awaited.and_then(|ticket| self.replies.asked(ticket));
+        let asked = self.awaited.ticket().and_then(|ticket| self.replies.asked(ticket));
         asked.is_some_and(|asked| matches!(asked.spec.command, Command::Config | Command::Acl))
     }
 }

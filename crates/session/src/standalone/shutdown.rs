@@ -117,7 +117,7 @@ impl Session {
     pub(crate) fn shut_down(&mut self) {
         // A client takes the end of its connection to mean that the ports are free, so the stopping proxy must close it.
         // Until then, wait for a ticket that is never issued, so that no later command runs.
-        self.awaited = Some(Ticket(self.replies.last_ticket().0.wrapping_add(1)));
+        self.awaited.begin(Ticket(self.replies.last_ticket().0.wrapping_add(1)));
         if let Some(Standalone { request_stop: Some(request_stop), .. }) =
             self.connection.clients.all().standalone.get()
         {
