@@ -89,9 +89,9 @@ pub use events::{Episode, Event, EventKind, Journal, Sender, journal};
 pub use multi::{OwnedCommand, QueuedCommands};
 pub use platform::process_usage;
 pub use replies::Answer;
-pub use replies::room::{ReplyRoom, TOO_MANY_LARGE};
 pub(crate) use session::OUTPUT_BYTES_MAX;
 pub use session::fast_path::{FastCommand, InFlight};
+pub use session::memory::{ReplyRoom, TOO_MANY_LARGE};
 pub use session::pending_reads::PendingReads;
 pub use session::{
     BULK_BYTES, HeldCommands, Host, Mode, OUTPUT_PAUSE_BYTES, PIPELINE_MAX, RingfortQuery, Session,

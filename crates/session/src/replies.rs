@@ -7,8 +7,6 @@
 mod output;
 pub(crate) mod pushes;
 pub(crate) mod recent_args;
-pub(crate) mod room;
-pub(crate) mod unread;
 
 use crate::{Args, Ticket};
 use bytes::Bytes;

@@ -25,18 +25,20 @@ mod host;
 pub(crate) mod hub_ops;
 mod input;
 pub(crate) mod lease;
+pub(crate) mod memory;
 mod next_command;
 pub(crate) mod pending_reads;
 mod redirection;
 pub(crate) mod resends;
 mod signals;
 mod size_limits;
+mod unread;
 
 pub use host::{Host, RingfortQuery};
 pub use input::HeldCommands;
 
 use crate::batch::{Batch, Joined};
-use crate::clients::{Address, ClientMemory, ConnectionPermit, HELD_STEP, Held, WorkerClients};
+use crate::clients::{Address, ClientMemory, ConnectionPermit, WorkerClients};
 use crate::commands::cluster_wide::AwaitedQuery;
 use crate::commands::memory::MemoryStats;
 use crate::commands::script;
@@ -46,8 +48,7 @@ use crate::divided::Divided;
 use crate::multi::transaction::{TRANSACTION_BYTES_MAX, Transaction};
 use crate::multi::watched::Watched;
 use crate::replies::recent_args::RecentArgs;
-use crate::replies::room::RoomState;
-use crate::replies::unread::Flow;
+
 use crate::replies::{ReplyQueue, pushes};
 use crate::{Slots, Ticket};
 use ringfort_resp::{CommandSpec, Protocol};
@@ -178,8 +179,7 @@ pub struct Session {
     pub(crate) mode: Mode,
     pub(crate) connection: Connection,
     pub(crate) input: input::Input,
-    pub(crate) flow: Flow,
-    pub(crate) room: RoomState,
+    flow: unread::Flow,
     /// A change for the meta group that the caller has not taken yet.
     meta_request: Option<(Ticket, MetaChange)>,
     pub(crate) cluster_query: Option<Box<AwaitedQuery>>,
@@ -191,14 +191,13 @@ pub struct Session {
     is_output_held: bool,
     /// See [`Session::is_bulk`].
     is_bulk: bool,
-    /// This session's share of [`Clients::held`](crate::clients::Clients::held), in bytes.
-    pub(crate) counted: usize,
     /// Most unanswered commands.
     pipeline_max: usize,
     pub(crate) buffers: Buffers,
     pub(crate) next_command: next_command::NextCommand,
     pub(crate) ending: ending::Ending,
     pub(crate) awaited: awaited::Awaited,
+    pub(crate) memory: memory::Memory,
     pub(crate) replies: ReplyQueue,
     pub(crate) recent_args: RecentArgs,
     pub(crate) pending: BTreeMap<Ticket, Pending>,
@@ -226,8 +225,7 @@ impl Session {
             mode,
             connection: Connection::new(mode, permit, address, clients),
             input: input::Input::new(),
-            flow: Flow::Moving,
-            room: RoomState::default(),
+            flow: unread::Flow::Moving,
             meta_request: None,
             cluster_query: None,
             hub_ops: Default::default(),
@@ -235,12 +233,12 @@ impl Session {
             is_silent: false,
             is_output_held: false,
             is_bulk: false,
-            counted: 0,
             pipeline_max: PIPELINE_MAX,
             buffers: Buffers::Freed,
             next_command: Default::default(),
             ending: Default::default(),
             awaited: Default::default(),
+            memory: Default::default(),
             replies,
             recent_args: RecentArgs::default(),
             pending: BTreeMap::new(),
@@ -350,39 +348,8 @@ impl Session {
             && self.replies.unanswered() < self.pipeline_max
             && (self.replies.output_bytes() < OUTPUT_PAUSE_BYTES || self.executes_ahead())
             && self.replies.has_room()
-            && (!self.room.is_limited || self.replies.unanswered() == 0)
+            && (!self.memory.is_limited() || self.replies.unanswered() == 0)
             && (!self.replies.expects_large() || self.may_await_more())
-    }
-
-    /// Adds this session's memory to the total of all clients, in steps of [`HELD_STEP`] so that small commands touch
-    /// no shared state. A session that takes the total over its limit is disconnected and its buffers are dropped.
-    pub(crate) fn count_held(&mut self) {
-        let commands =
-            self.input.undecoded_bytes() + self.queued_bytes() + self.executing_bytes + self.watched.bytes;
-        let divided = self.divided.as_ref().map_or(0, |divided| divided.held_bytes());
-        let held =
-            commands + divided + self.batch.held_bytes() + self.replies.held_bytes() + self.room.host_bytes;
-        // Always report a drop to zero, or idle sessions would leave a remainder in the total.
-        if held.abs_diff(self.counted) < HELD_STEP && (held > 0 || self.counted == 0) {
-            // Even a small reply may let the next read of a limited session go on.
-            if self.room.is_limited {
-                self.update_limited();
-            }
-            return;
-        }
-        self.bound_held(held);
-    }
-
-    /// Updates the memory accounting, and the buffer sizes that CLIENT LIST shows.
-    #[inline]
-    pub(crate) fn update_held(&mut self) {
-        self.count_held();
-        self.connection.hold(Held {
-            input: self.input.undecoded_bytes(),
-            input_free: self.input.buffer_bytes() - self.input.bytes().len(),
-            output: self.replies.output_bytes(),
-            waiting: self.replies.waiting_bytes(),
-        });
     }
 
     /// Frees the buffers if the session holds no data and has had no input since the previous call. Returns whether it
@@ -455,7 +422,7 @@ impl Session {
     pub fn sent(&mut self, count: usize) {
         self.connection.clients.stats().sent(count);
         self.replies.sent(count);
-        self.room.stalled_checks = 0;
+        self.memory.end_stall();
         self.end_batch();
         self.update_held();
         // No limit counts the spare capacity, which thousands of busy clients would never give up.
@@ -473,8 +440,8 @@ impl Drop for Session {
     fn drop(&mut self) {
         self.show_held_lines();
         self.record_unanswered();
-        self.end_limited();
-        self.connection.clients.all().count_held(&mut self.counted, 0);
+        self.memory.end_limited(self.mode, &self.connection);
+        self.memory.report(0, &self.connection);
     }
 }
 

@@ -201,7 +201,7 @@ impl Session {
         let entries = &self.batch.entries[self.batch.sent..];
         let first = &entries[0];
         // While memory is short, only a read that goes alone can wait for room for its reply.
-        let entries_max = if self.room.is_limited { 1 } else { self.batch.writes.entries };
+        let entries_max = if self.memory.is_limited() { 1 } else { self.batch.writes.entries };
         let (mut end, mut commands) = (1, first.kind.commands());
         for (i, entry) in entries.iter().enumerate().take(entries_max).skip(1) {
             commands += entry.kind.commands();

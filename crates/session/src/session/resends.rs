@@ -186,7 +186,7 @@ impl Session {
                 && self.awaits_partition(self.replies.first_ticket(), oldest.spec)
                 // Reads also wait for a client that does not take its replies.
                 && self.replies.output_bytes() == 0
-                && !self.room.is_limited
+                && !self.memory.is_limited()
                 && self.due.is_none()
                 // Ringfort's own tools resend nothing blindly.
                 && self.connection.import_mark == 0

@@ -227,8 +227,8 @@ fn an_answered_batch_holds_no_memory() {
     let client = &mut Client::new();
     let value = "x".repeat(50_000);
     client.send(&format!("SET a {value};SET a {value};SET a {value}"));
-    assert!(client.session.counted >= 3 * value.len());
+    assert!(client.session.memory.counted() >= 3 * value.len());
     client.session.answer(client.taken[0], ones(3).as_bytes());
     client.output();
-    assert_eq!(client.session.counted, 0);
+    assert_eq!(client.session.memory.counted(), 0);
 }

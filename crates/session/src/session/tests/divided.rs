@@ -34,7 +34,7 @@ fn run(host: &Fake, input: &[&[u8]], answer: impl Fn(usize, Args<'_>) -> String)
             session.sent(count);
         }
     }
-    assert_eq!(session.counted, 0);
+    assert_eq!(session.memory.counted(), 0);
     String::from_utf8(output).unwrap()
 }
 

@@ -8,8 +8,7 @@
 //! cannot be decoded is dismissed too.
 
 use crate::batch::BATCH_BYTES_MAX;
-use crate::clients::DisconnectReason;
-use crate::{OUTPUT_BYTES_MAX, OUTPUT_PAUSE_BYTES, Session, Ticket};
+use crate::{OUTPUT_PAUSE_BYTES, Session, Ticket};
 
 /// Bytes of unsent replies up to which a client that keeps writing has its commands executed.
 const UNREAD_BYTES_MAX: usize = 256 << 20;
@@ -28,7 +27,7 @@ const DROPPED: &str = "ERR too many unread replies, closing the connection: this
 
 /// Whether a client was making progress at the last check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Flow {
+pub(super) enum Flow {
     Moving,
     /// Client and session each wait for the other. `at` holds the oldest ticket and the unsent bytes; one of them
     /// changes when the client reads.
@@ -76,7 +75,7 @@ impl Session {
             && self.unanswered() != 0
             && self.input.undecoded_bytes() < BATCH_BYTES_MAX
             && self.connection.is_authenticated()
-            && !(self.is_blocked() || self.room.is_limited)
+            && !(self.is_blocked() || self.memory.is_limited())
             && self.ending.expects_input()
     }
 
@@ -109,7 +108,7 @@ impl Session {
     pub(crate) fn dismiss_if_deadlocked(&mut self) {
         let (now_us, unsent) = (self.connection.clients.now_us(), self.replies.output_bytes());
         let awaits_cluster =
-            self.unanswered() != 0 && !self.room.has_deferred_reads && !self.is_between_steps();
+            self.unanswered() != 0 && !self.memory.has_deferred_reads() && !self.is_between_steps();
         let waits_for_client =
             OUTPUT_PAUSE_BYTES <= unsent && !awaits_cluster && !self.next_command.is_paused();
         let here = (self.replies.first_ticket(), unsent);
@@ -127,7 +126,7 @@ impl Session {
                 self.flow = Flow::Moving
             }
             // The deferred reads wait for the cluster or for memory, and not for the client.
-            _ if self.room.has_deferred_reads && self.executes_ahead() => self.flow = Flow::Moving,
+            _ if self.memory.has_deferred_reads() && self.executes_ahead() => self.flow = Flow::Moving,
             Flow::Stuck { since_us, at } if at == here => {
                 if since_us + DEADLOCK_US <= now_us {
                     self.dismiss(NOT_EXECUTED);
@@ -137,42 +136,18 @@ impl Session {
         }
     }
 
-    /// Records that the session holds `held` bytes, and enforces the limits for all clients and for this one.
-    #[inline(never)]
-    pub(crate) fn bound_held(&mut self, held: usize) {
-        if self.connection.clients.all().count_held(&mut self.counted, held) && !self.ending.is_disconnected()
-        {
-            self.disconnect_for_memory();
-        } else if OUTPUT_BYTES_MAX < self.replies.output_bytes() + self.replies.waiting_bytes()
-            && !matches!(self.flow, Flow::Dismissed { .. })
-            && !self.has_pubsub_limit()
-        {
-            // Only this client's own limit is exceeded. It still gets the replies that are in order, followed by an
-            // error.
-            self.replies.drop_waiting();
-            self.dismiss(DROPPED);
-        }
-        self.update_limited();
-    }
-
-    /// Disconnects without an error: the memory is needed now, and no error can follow a half-sent reply.
-    pub(crate) fn disconnect_for_memory(&mut self) {
-        let (client, held) = (&self.connection.record.address.peer, self.counted);
-        tracing::warn!(%client, held, "clients use too much memory: disconnecting one that uses more than its share");
-        if self.has_pubsub_limit() {
-            self.disconnect_for(DisconnectReason::Slow);
-        }
-        self.ending.disconnect();
-        self.input.free_buffer();
-        self.divided = None;
-        self.replies.drop_all();
-        self.connection.clients.all().count_held(&mut self.counted, self.room.host_bytes);
-    }
-
     fn dismiss(&mut self, error: &str) {
         let (client, unsent) = (&self.connection.record.address.peer, self.replies.output_bytes());
         tracing::warn!(%client, unsent, "a client does not read its replies: its connection ends with an error");
         self.mark_dismissed();
         self.close_with(error);
+    }
+
+    /// Handles a client that exceeds only its own limit. It still gets the replies that are in order, followed by an error.
+    pub(super) fn dismiss_for_output(&mut self) {
+        if !matches!(self.flow, Flow::Dismissed { .. }) && !self.has_pubsub_limit() {
+            self.replies.drop_waiting();
+            self.dismiss(DROPPED);
+        }
     }
 }
