@@ -10,6 +10,7 @@
 //! - The commands that the host has are one step, and all commands before that step are answered.
 //! - No command of the hub or the meta group stands between two entries, or behind one.
 
+mod answers;
 pub(crate) mod gap;
 mod reads;
 mod unchanged;
@@ -20,12 +21,15 @@ pub use reads::Freshness;
 pub(crate) use writes::Joined;
 
 use crate::multi::queued::decode_command;
+use crate::replies::ReplyQueue;
 use crate::session::{Handed, Pending};
 use crate::{Args, ClientCommand, Host, OUTPUT_PAUSE_BYTES, Session, Slots, Ticket};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec, Scope};
 use ringfort_ring::unsharded_slot;
 use ringfort_wire::transaction::put_command;
+use std::collections::BTreeMap;
+use writes::has_few_writes_ahead;
 
 /// Bytes of commands at which a batch ends. A session reads that much ahead while it waits for one.
 pub(crate) const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -168,6 +172,42 @@ impl Batch {
     fn position(&self, ticket: Ticket) -> Option<usize> {
         self.entries.binary_search_by_key(&ticket, |entry| entry.ticket).ok()
     }
+
+    /// Whether an entry waits, and the host has answered all that it was given.
+    #[inline]
+    pub(crate) fn is_between_steps(&self, replies: &ReplyQueue) -> bool {
+        let next = self.entries.get(self.sent);
+        next.is_some_and(|next| next.ticket <= replies.first_ticket()) && self.reads.is_settled()
+    }
+
+    /// Forgets the last batch if all commands are answered.
+    #[inline]
+    pub(crate) fn end_if_answered(&mut self, replies: &ReplyQueue) {
+        if replies.unanswered() == 0 {
+            self.is_closed = false;
+            self.is_needed = false;
+            if !self.is_empty() {
+                self.clear();
+            }
+        }
+    }
+
+    /// Prepares one entry for the host.
+    fn single(&mut self, index: usize, pending: &BTreeMap<Ticket, Pending>) -> Handed {
+        let Self { entries, bytes, args, .. } = self;
+        let entry = &entries[index];
+        if !pending.is_empty()
+            && matches!(pending.get(&entry.ticket), Some(Pending::Exec(_) | Pending::Script(_)))
+        {
+            return Handed::Pending(entry.ticket);
+        }
+        decode_command(entry.encoded(bytes), args);
+        if entry.is_tried() {
+            args.truncate(2);
+            args.push(0..entry.encoded(bytes).len());
+        }
+        Handed::Entry { index, wants_version: false }
+    }
 }
 
 impl Session {
@@ -190,14 +230,7 @@ impl Session {
     /// Whether the host can get another command of the batch.
     #[inline]
     pub(crate) fn has_step(&self) -> bool {
-        self.batch.continues_run() || self.is_between_steps() && !self.has_unread_replies()
-    }
-
-    /// Whether an entry waits, and the host has answered all that it was given.
-    #[inline]
-    pub(crate) fn is_between_steps(&self) -> bool {
-        let next = self.batch.entries.get(self.batch.sent);
-        next.is_some_and(|next| next.ticket <= self.replies.first_ticket()) && self.batch.reads.is_settled()
+        self.batch.continues_run() || self.batch.is_between_steps(&self.replies) && !self.has_unread_replies()
     }
 
     /// Whether the client must read before the next step. The reply to an EXEC can neither wait nor be discarded.
@@ -205,18 +238,6 @@ impl Session {
         self.replies.output_bytes() >= OUTPUT_PAUSE_BYTES
             && !self.executes_ahead()
             && !self.ending.is_closing()
-    }
-
-    /// Forgets the last batch if all commands are answered.
-    #[inline]
-    pub(crate) fn end_batch(&mut self) {
-        if self.replies.unanswered() == 0 {
-            self.batch.is_closed = false;
-            self.batch.is_needed = false;
-            if !self.batch.is_empty() {
-                self.batch.clear();
-            }
-        }
     }
 
     /// Returns the next command that the host of a proxy's session may have.
@@ -228,7 +249,7 @@ impl Session {
             {
                 return Some(step);
             }
-            self.end_batch();
+            self.batch.end_if_answered(&self.replies);
             while let Some(handed) = self.next_decoded(host) {
                 if let Some(handed) = self.admit(handed, host) {
                     return Some(handed);
@@ -281,7 +302,9 @@ impl Session {
                 Kind::Alone => true,
                 Kind::Write if writes::may_be_split_later(spec, slots, host) => false,
                 Kind::Write | Kind::Exec(_) => {
-                    is_last || matches!(slots, Slots::One(slot) if self.has_few_writes_ahead(slot))
+                    let has_few_ahead =
+                        |slot| has_few_writes_ahead(slot, self.input.undecoded(), &self.connection);
+                    is_last || matches!(slots, Slots::One(slot) if has_few_ahead(slot))
                 }
             };
         match (kind, handed) {
@@ -307,8 +330,8 @@ impl Session {
         let is_next = batch.sent == batch.entries.len();
         batch.entries.push(entry);
         (is_next && batch.continues_run()).then(|| {
-            let handed = if spec.is_write { self.single(self.batch.sent) } else { handed };
-            self.send_read(handed)
+            let handed = if spec.is_write { batch.single(batch.sent, &self.pending) } else { handed };
+            batch.send_read(handed)
         })
     }
 
@@ -355,7 +378,7 @@ impl Session {
             }
             Some(Pending::Exec(multi)) => Kind::Exec(multi.steps.len()),
             None if args.body_bytes() <= unchanged::BYTES_MAX
-                && self.tries_as_read(spec, args.len(), slots, host) =>
+                && self.batch.tries_as_read(spec, args.len(), slots, &self.connection, host) =>
             {
                 Kind::Read
             }
@@ -385,33 +408,18 @@ impl Session {
             }
         }
         if batch.continues_run() {
-            let handed = self.single(index);
-            return Some(self.send_read(handed));
+            let handed = batch.single(index, &self.pending);
+            return Some(batch.send_read(handed));
         }
-        self.join_writes(host).or_else(|| {
-            self.batch.sent += 1;
-            Some(self.single(index))
+        let is_limited = self.memory.is_limited();
+        let joined = batch.join_writes(&self.replies, &mut self.pending, is_limited, &self.connection, host);
+        joined.or_else(|| {
+            batch.sent += 1;
+            Some(batch.single(index, &self.pending))
         })
     }
 
-    /// Prepares one entry for the host.
-    fn single(&mut self, index: usize) -> Handed {
-        let Batch { entries, bytes, args, .. } = &mut self.batch;
-        let entry = &entries[index];
-        if !self.pending.is_empty()
-            && matches!(self.pending.get(&entry.ticket), Some(Pending::Exec(_) | Pending::Script(_)))
-        {
-            return Handed::Pending(entry.ticket);
-        }
-        decode_command(entry.encoded(bytes), args);
-        if entry.is_tried() {
-            args.truncate(2);
-            args.push(0..entry.encoded(bytes).len());
-        }
-        Handed::Entry { index, wants_version: false }
-    }
-
-    /// Builds the host's command for the entry that [`Self::single`] has prepared.
+    /// Builds the host's command for the entry that [`Batch::single`] has prepared.
     pub(crate) fn entry_command(&self, index: usize, wants_version: bool) -> Option<ClientCommand<'_>> {
         let entry = self.batch.entries.get(index)?;
         let args = Args::of_encoded(entry.encoded(&self.batch.bytes), &self.batch.args)?;

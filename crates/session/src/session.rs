@@ -23,7 +23,7 @@ pub(crate) mod fast_path;
 mod flush;
 mod host;
 pub(crate) mod hub_ops;
-mod input;
+pub(crate) mod input;
 pub(crate) mod lease;
 pub(crate) mod memory;
 mod next_command;
@@ -304,7 +304,7 @@ impl Session {
             let Some(rest) = self.input.skip(bytes) else { return };
             if rest.is_empty() {
                 // Nothing had arrived behind the command, so what comes later is the client's own decision.
-                self.notice_input(0);
+                self.batch.gap.notice_input(0, &self.input, &self.connection);
             }
             bytes = rest;
         }
@@ -315,7 +315,7 @@ impl Session {
         self.connection.clients.stats().received(bytes.len());
         // This comes first, because it asks whether the last read has left input behind.
         self.follow_pipeline(bytes.len());
-        self.notice_input(bytes.len());
+        self.batch.gap.notice_input(bytes.len(), &self.input, &self.connection);
         self.input.push(bytes);
         self.count_held();
     }
@@ -423,7 +423,7 @@ impl Session {
         self.connection.clients.stats().sent(count);
         self.replies.sent(count);
         self.memory.end_stall();
-        self.end_batch();
+        self.batch.end_if_answered(&self.replies);
         self.update_held();
         // No limit counts the spare capacity, which thousands of busy clients would never give up.
         if ClientMemory(self.connection.clients.all())

@@ -11,10 +11,13 @@
 //! Commands that have arrived may still wait in the socket. If the session has a sign of such a *backlog*, the gap grows with
 //! the input until the session has caught up with its client.
 
+use crate::Ticket;
+use crate::connection::Connection;
 use crate::dispatch::Dispatch;
 use crate::multi::transaction::Transaction;
-use crate::session::resends::{PIECE_BYTES_MIN, has_effect, invites_resend};
-use crate::{Session, Ticket};
+use crate::replies::ReplyQueue;
+use crate::session::input::Input;
+use crate::session::resends::has_effect;
 use ringfort_resp::{Command, CommandSpec, ErrorClass, NOTHING_CHANGED, error_reply};
 
 /// The error for a write that a cache with one copy retries in the background. It stops no other write, because its key may
@@ -97,7 +100,7 @@ impl Gap {
         }
     }
 
-    /// Whether the host has [left input](Session::leave_input_unread) in the socket since its last read.
+    /// Whether the host has [left input](crate::Session::leave_input_unread) in the socket since its last read.
     #[inline]
     pub(crate) fn has_left_input(&self) -> bool {
         self.unread_us == Some(u64::MAX)
@@ -116,6 +119,58 @@ impl Gap {
             self.backlog_bytes = 0;
             self.later_bytes = self.later_bytes.saturating_add(bytes);
         }
+    }
+
+    /// Decides whether input that is about to be appended belongs to the gap.
+    #[inline]
+    pub(crate) fn notice_input(&mut self, bytes: usize, input: &Input, connection: &Connection) {
+        if self.is_open() {
+            self.count_input(bytes, !input.is_all_decoded(), connection.clients.now_us());
+        }
+        let full_bytes = if connection.is_tls { FULL_READ_BYTES / 2 } else { FULL_READ_BYTES };
+        self.unread_us = (bytes >= full_bytes).then(|| connection.clients.now_us());
+    }
+
+    pub(super) fn leave_input(&mut self) {
+        self.unread_us = Some(u64::MAX);
+    }
+
+    /// Makes all undecoded input a gap, if a command's `error` calls for one. Returns whether it does.
+    pub(super) fn open(
+        &mut self,
+        spec: &CommandSpec,
+        error: &str,
+        has_backlog: bool,
+        replies: &ReplyQueue,
+        connection: &Connection,
+    ) -> bool {
+        let cause = error.trim_ascii_end();
+        if !opens_gap(spec, cause) {
+            return false;
+        }
+        let now_us = connection.clients.now_us();
+        let has_backlog = has_backlog || self.may_have_unread(now_us);
+        let kind = if spec.is_write { "write" } else { "command" };
+        *self = Self {
+            error: Some(format!("{REFUSED} {kind} has failed: {cause:.200}").into()),
+            first: replies.next_ticket().0,
+            refuses_reads: self.is_open() && self.refuses_reads,
+            later_bytes: 0,
+            backlog_bytes: if has_backlog { BACKLOG_BYTES_MAX } else { 0 },
+            unread_us: has_backlog.then(|| self.unread_us.unwrap_or(0).max(now_us)),
+        };
+        true
+    }
+
+    /// Extends the gap to the decoded writes from the ticket with this number on.
+    pub(super) fn stop_writes_from(&mut self, first: u64) {
+        self.first = first;
+    }
+
+    /// Decides whether the gap refuses reads too. Returns the reply to a command that it refuses.
+    pub(super) fn refuse(&mut self, refuses_reads: bool) -> Vec<u8> {
+        self.refuses_reads = refuses_reads;
+        error_reply(self.error.as_deref().unwrap_or_default())
     }
 }
 
@@ -138,99 +193,4 @@ fn opens_gap(spec: &CommandSpec, error: &str) -> bool {
     (is_failure(error.as_bytes()) && !is_made_up(spec, error) || is_undone)
         && !error.contains(REFUSED)
         && error != PARTITION_LOST
-}
-
-impl Session {
-    /// Decides whether input that is about to be appended belongs to the gap.
-    #[inline]
-    pub(crate) fn notice_input(&mut self, bytes: usize) {
-        let (gap, clients) = (&mut self.batch.gap, &self.connection.clients);
-        if gap.is_open() {
-            gap.count_input(bytes, !self.input.is_all_decoded(), clients.now_us());
-        }
-        let full_bytes = if self.connection.is_tls { FULL_READ_BYTES / 2 } else { FULL_READ_BYTES };
-        gap.unread_us = (bytes >= full_bytes).then(|| clients.now_us());
-    }
-
-    /// Records that the host leaves input in the socket for now, although the session wants it.
-    pub fn leave_input_unread(&mut self) {
-        self.batch.gap.unread_us = Some(u64::MAX);
-    }
-
-    /// Whether the command with this ticket has waited so long that its pipeline has no time for another such wait.
-    pub(crate) fn has_waited_long(&self, ticket: Ticket) -> bool {
-        self.replies
-            .asked(ticket)
-            .is_some_and(|asked| asked.at_us + LONG_WAIT_US <= self.connection.clients.now_us())
-    }
-
-    /// Opens a gap behind the command with this ticket, if the `error` with which it is about to fail calls for one.
-    #[cold]
-    pub(crate) fn notice_error(&mut self, ticket: Ticket, error: &[u8]) {
-        let asked = self.replies.asked(ticket).filter(|_| !self.replies.is_answered(ticket));
-        let Some(spec) = asked.map(|asked| asked.spec) else { return };
-        if spec.is_write {
-            self.notice_full_memory(ticket, error);
-        }
-        let (is_late, is_batched) =
-            (self.has_waited_long(ticket) && is_failure(error), self.connection.is_batched());
-        let is_step = spec.is_write && is_batched;
-        let has_backlog = if is_batched { !self.reads_ahead() } else { self.has_undecoded_piece() };
-        if !(is_step || is_late) || !self.open_gap(spec, &String::from_utf8_lossy(error), has_backlog) {
-            return;
-        }
-        let unsent = self.batch.sent..self.batch.entries.len();
-        if is_step {
-            // The writes that the host has beside this one share its fate.
-            self.batch.gap.first =
-                ticket.0 + u64::from(ErrorClass::of_text(error) == ErrorClass::OutcomeUnknown);
-        } else if let Some(next) = self.batch.entries.get(unsent.start) {
-            self.batch.gap.first = next.ticket.0.max(ticket.0 + 1);
-        }
-        let refuses_reads = is_late && self.may_have_written(None);
-        self.batch.gap.refuses_reads = refuses_reads;
-        let refusal = error_reply(self.batch.gap.error.as_deref().unwrap_or_default());
-        for index in unsent {
-            let later = self.batch.entries[index].ticket;
-            let is_refused =
-                self.replies.asked(later).is_some_and(|asked| asked.spec.is_write || refuses_reads);
-            if later > ticket && is_refused && self.cancel_job(later) {
-                self.answer(later, &refusal);
-            }
-        }
-    }
-
-    /// Like [`Self::notice_error`], for the command just decoded, which the session itself refuses.
-    #[cold]
-    pub(crate) fn notice_refusal(&mut self, spec: &CommandSpec, error: &str) {
-        let is_step = (spec.is_write || spec.command == Command::Exec) && self.connection.is_batched();
-        // The process refuses all commands for now. With a gap that holds for the whole pipeline, as in a Redis that is loading.
-        if is_step || invites_resend(error.as_bytes()) {
-            self.open_gap(spec, error, self.has_undecoded_piece());
-        }
-    }
-
-    fn has_undecoded_piece(&self) -> bool {
-        self.input.undecoded_bytes() >= PIECE_BYTES_MIN
-    }
-
-    /// Makes all undecoded input a gap, if a command's `error` calls for one. Returns whether it does.
-    fn open_gap(&mut self, spec: &CommandSpec, error: &str, has_backlog: bool) -> bool {
-        let cause = error.trim_ascii_end();
-        if !opens_gap(spec, cause) {
-            return false;
-        }
-        let now_us = self.connection.clients.now_us();
-        let has_backlog = has_backlog || self.batch.gap.may_have_unread(now_us);
-        let kind = if spec.is_write { "write" } else { "command" };
-        self.batch.gap = Gap {
-            error: Some(format!("{REFUSED} {kind} has failed: {cause:.200}").into()),
-            first: self.replies.next_ticket().0,
-            refuses_reads: self.batch.gap.is_open() && self.batch.gap.refuses_reads,
-            later_bytes: 0,
-            backlog_bytes: if has_backlog { BACKLOG_BYTES_MAX } else { 0 },
-            unread_us: has_backlog.then(|| self.batch.gap.unread_us.unwrap_or(0).max(now_us)),
-        };
-        true
-    }
 }

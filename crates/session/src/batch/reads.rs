@@ -8,9 +8,10 @@
 //! - No reply behind a cut reaches the client, unless it is a failure, which shows no data.
 //! - Each run gets its first read answered, or counts a tear for it.
 
-use super::{Entry, Kind, gap};
+use super::{Batch, Entry, Kind, gap};
+use crate::replies::ReplyQueue;
 use crate::session::Handed;
-use crate::{Host, PIPELINE_MAX, Session, Slots, Ticket};
+use crate::{Host, PIPELINE_MAX, Slots, Ticket};
 use ringfort_resp::ErrorClass;
 use ringfort_ring::Slot;
 use std::collections::BTreeMap;
@@ -48,7 +49,7 @@ pub(super) struct SentReads {
     /// The number of reads behind a cut whose replies have yet to arrive.
     stale: usize,
     /// The replies to the reads whose partitions have not answered in time, by slot.
-    timeouts: BTreeMap<Slot, Vec<u8>>,
+    pub(super) timeouts: BTreeMap<Slot, Vec<u8>>,
 }
 
 impl Default for SentReads {
@@ -97,134 +98,105 @@ impl SentReads {
     }
 }
 
-impl Session {
+impl Batch {
     /// Counts the next entry as a read of the run, and returns it.
     #[inline]
     pub(super) fn send_read(&mut self, handed: Handed) -> Handed {
-        let batch = &mut self.batch;
-        batch.reads.room -= 1;
-        batch.sent += 1;
-        if batch.reads.room == 0 {
-            batch.reads.widen();
-            batch.is_closed = true;
+        self.reads.room -= 1;
+        self.sent += 1;
+        if self.reads.room == 0 {
+            self.reads.widen();
+            self.is_closed = true;
         }
         handed.with_version()
     }
 
-    /// Whether the host still has the read with this ticket, although it will be sent again.
-    #[inline]
-    pub fn is_stale(&self, ticket: Ticket) -> bool {
-        self.batch.reads.stale != 0 && self.batch.is_unsent(ticket)
-    }
-
-    /// Decides whether a reply is wanted, before the host [answers](Session::answer) with it. The host must call this once for
-    /// each read that asks for its version, and may call it for any other command, as [`Freshness::Quiet`].
-    #[inline]
-    pub fn takes_reply(&mut self, ticket: Ticket, freshness: Freshness, error: Option<&[u8]>) -> bool {
-        freshness == Freshness::Quiet && self.batch.reads.is_settled() && error.is_none()
-            || self.judge_reply(ticket, freshness, error)
-    }
-
     #[inline(never)]
-    fn judge_reply(&mut self, ticket: Ticket, freshness: Freshness, error: Option<&[u8]>) -> bool {
-        let batch = &mut self.batch;
-        let Some(index) = batch.position(ticket).filter(|index| batch.entries[*index].kind.is_read()) else {
+    pub(super) fn judge_reply(
+        &mut self,
+        ticket: Ticket,
+        freshness: Freshness,
+        error: Option<&[u8]>,
+        replies: &mut ReplyQueue,
+    ) -> bool {
+        let Some(index) = self.position(ticket).filter(|index| self.entries[*index].kind.is_read()) else {
             return true;
         };
-        let (entry, is_stale) = (&mut batch.entries[index], index >= batch.sent);
+        let (entry, is_stale) = (&mut self.entries[index], index >= self.sent);
         if is_stale {
-            debug_assert!(batch.reads.stale != 0, "the host answers only the reads that it has");
-            batch.reads.stale = batch.reads.stale.saturating_sub(1);
+            debug_assert!(self.reads.stale != 0, "the host answers only the reads that it has");
+            self.reads.stale = self.reads.stale.saturating_sub(1);
         }
         let is_tried = entry.is_tried();
         if let Some(error) = error.filter(|error| gap::is_failure(error) && !(is_tried && is_stale)) {
             if let (ErrorClass::ClusterDown, Slots::One(slot)) = (ErrorClass::of_text(error), entry.slots) {
-                batch.reads.timeouts.insert(slot, [b"-", error].concat());
+                self.reads.timeouts.insert(slot, [b"-", error].concat());
             }
             // A failed write stops the later ones, also those that are on their way as reads.
             if is_tried {
-                self.cut_run(index + 1);
+                self.cut_run(index + 1, replies);
             }
             return true;
         }
         if is_tried && self.ends_try(ticket, error) {
             if !is_stale {
-                self.repeat_from(index);
+                self.repeat_from(index, replies);
             }
             return false;
         }
-        let batch = &mut self.batch;
-        let entry = &mut batch.entries[index];
+        let entry = &mut self.entries[index];
         match freshness {
             _ if is_stale => false,
             Freshness::Quiet => true,
-            Freshness::Torn if batch.reads.is_atomic => {
+            Freshness::Torn if self.reads.is_atomic => {
                 entry.tears += 1;
                 if entry.tears == TEARS_MAX {
                     entry.kind = Kind::Alone;
                     entry.slots = Slots::Many;
                 }
-                self.repeat_from(index);
+                self.repeat_from(index, replies);
                 false
             }
-            Freshness::AheadOfHold if index != batch.reads.first => {
-                self.repeat_from(index);
+            Freshness::AheadOfHold if index != self.reads.first => {
+                self.repeat_from(index, replies);
                 false
             }
             Freshness::Changed | Freshness::AheadOfHold | Freshness::Torn => {
-                self.cut_behind(index);
+                self.cut_behind(index, replies);
                 true
             }
         }
     }
 
     /// Cuts the run behind a read that is not quiet, and behind those that its partition executes after it.
-    fn cut_behind(&mut self, index: usize) {
-        let (entries, sent) = (&self.batch.entries, self.batch.sent);
+    fn cut_behind(&mut self, index: usize, replies: &mut ReplyQueue) {
+        let (entries, sent) = (&self.entries, self.sent);
         // A reply that has come earlier may be older, for example if the link was lost in between.
         let follows =
-            |next: &&Entry| next.shares_slot_with(&entries[index]) && !self.replies.is_answered(next.ticket);
+            |next: &&Entry| next.shares_slot_with(&entries[index]) && !replies.is_answered(next.ticket);
         let cut = index + 1 + entries[index + 1..sent].iter().take_while(follows).count();
         if cut < sent {
-            self.cut_run(cut);
+            self.cut_run(cut, replies);
         }
     }
 
     /// Cuts the run in front of a read whose reply has just been dropped.
-    fn repeat_from(&mut self, index: usize) {
-        self.cut_run(index + 1);
-        self.batch.sent = index;
+    fn repeat_from(&mut self, index: usize, replies: &mut ReplyQueue) {
+        self.cut_run(index + 1, replies);
+        self.sent = index;
     }
 
     /// Takes back the reads from the entry at `cut` on.
-    fn cut_run(&mut self, cut: usize) {
-        let batch = &mut self.batch;
-        for entry in &batch.entries[cut..batch.sent] {
-            match self.replies.is_answered(entry.ticket) {
-                true => self.replies.take_back(entry.ticket, gap::is_failure),
-                false => batch.reads.stale += 1,
+    fn cut_run(&mut self, cut: usize, replies: &mut ReplyQueue) {
+        for entry in &self.entries[cut..self.sent] {
+            match replies.is_answered(entry.ticket) {
+                true => replies.take_back(entry.ticket, gap::is_failure),
+                false => self.reads.stale += 1,
             }
         }
-        batch.sent = cut;
-        batch.is_closed = true;
-        batch.reads.room = 0;
-        batch.reads.limit = (2 * (cut - batch.reads.first)).clamp(READS_MIN, PIPELINE_MAX);
-    }
-
-    /// Answers the unsent reads of the partitions that have just failed other reads. Each of their steps would otherwise wait
-    /// for a deadline of its own.
-    pub(super) fn fail_reads_of_silent_partitions(&mut self, host: &dyn Host) {
-        let Some(map) = host.map().filter(|_| !self.batch.reads.timeouts.is_empty()) else { return };
-        let timeouts = core::mem::take(&mut self.batch.reads.timeouts).into_iter();
-        let errors: BTreeMap<_, _> = timeouts.map(|(slot, error)| (map.partitions.of(slot), error)).collect();
-        for index in self.batch.sent..self.batch.entries.len() {
-            if let Entry { ticket, spec, kind: Kind::Read, slots: Slots::One(slot), .. } =
-                self.batch.entries[index]
-                && !spec.is_write
-                && let Some(error) = errors.get(&map.partitions.of(slot))
-            {
-                self.answer(ticket, error);
-            }
-        }
+        self.sent = cut;
+        self.is_closed = true;
+        self.reads.room = 0;
+        self.reads.limit = (2 * (cut - self.reads.first)).clamp(READS_MIN, PIPELINE_MAX);
     }
 }

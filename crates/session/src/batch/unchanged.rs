@@ -3,8 +3,9 @@
 //! Clients that wait for a lock or poll an empty queue send mostly such writes. The leader answers one from its state, or says
 //! that it needs the log. It then goes as a write, for the first time, so it cannot be executed twice.
 
-use super::{Entry, Kind};
-use crate::{Host, Session, Slots, Ticket};
+use super::{Batch, Entry, Kind};
+use crate::connection::Connection;
+use crate::{Host, Slots, Ticket};
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_wire::request::NEEDS_LOG;
 
@@ -46,19 +47,20 @@ impl Entry {
     }
 }
 
-impl Session {
+impl Batch {
     /// Whether a write with so many arguments, including its name, goes as a read first.
     pub(super) fn tries_as_read(
         &self,
         spec: &CommandSpec,
         args: usize,
         slots: Slots,
+        connection: &Connection,
         host: &dyn Host,
     ) -> bool {
-        self.batch.credit.allows(spec)
+        self.credit.allows(spec)
             && (spec.command != Command::Set || matches!(args, 4 | 6))
             && matches!(slots, Slots::One(_))
-            && self.connection.is_batched()
+            && connection.is_batched()
             // A cache answers a write to a lost partition at once, but would let this read wait.
             && host.map().is_some_and(|map| !map.empties_lost_partitions())
     }
@@ -71,17 +73,16 @@ impl Session {
             _ => matches!(reply, b":0\r\n" | b"$-1\r\n" | b"*-1\r\n" | b"*0\r\n" | b"_\r\n"),
         };
         if is_empty && may_be_unchanged(spec.command) {
-            self.batch.credit.0 = CREDIT_MAX.min(self.batch.credit.0 + 1);
+            self.credit.0 = CREDIT_MAX.min(self.credit.0 + 1);
         }
     }
 
     /// Turns the tried entry with this ticket back into a write, if its `error` asks for that. Returns whether it did.
     pub(super) fn ends_try(&mut self, ticket: Ticket, error: Option<&[u8]>) -> bool {
-        let batch = &mut self.batch;
-        let index = batch.position(ticket).filter(|_| error == NEEDS_LOG.strip_prefix(b"-"));
-        let Some(entry) = index.map(|index| &mut batch.entries[index]) else { return false };
+        let index = self.position(ticket).filter(|_| error == NEEDS_LOG.strip_prefix(b"-"));
+        let Some(entry) = index.map(|index| &mut self.entries[index]) else { return false };
         entry.kind = Kind::Write;
-        batch.credit.0 = (batch.credit.0 - MISS_COST).max(-MISS_COST);
+        self.credit.0 = (self.credit.0 - MISS_COST).max(-MISS_COST);
         true
     }
 }

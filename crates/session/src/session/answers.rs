@@ -75,7 +75,7 @@ impl Session {
         let copied = if let Answer::Copied(copied) = reply { copied } else { &[] };
         let Some(asked) = self.replies.answer(ticket, reply) else { return };
         if asked.spec.is_write {
-            self.notice_reply(asked.spec, copied);
+            self.batch.notice_reply(asked.spec, copied);
         }
         self.answered(&asked, error, reply_bytes, is_next);
         self.count_held();

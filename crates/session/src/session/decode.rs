@@ -89,7 +89,11 @@ impl Session {
                 self.exec_command(ticket).or_else(|| self.job_command(ticket))
             }
             Handed::Entry { index, wants_version } => self.entry_command(index, wants_version),
-            Handed::Joined(ticket) => self.joined_command(ticket),
+            Handed::Joined(ticket) => {
+                let Pending::Joined(joined) = self.pending.get(&ticket)? else { return None };
+                let (spec, slots, args) = self.batch.joined_command(joined);
+                Some(self.client_command(ticket, spec, slots, args))
+            }
         }
     }
 
@@ -152,7 +156,7 @@ impl Session {
             Some(Due::Again(ticket)) => return Some(Next::Again(ticket)),
             Some(Due::Finish(ticket, multi, answer)) => {
                 self.finish_exec(ticket, &multi, &answer, host);
-                self.end_batch();
+                self.batch.end_if_answered(&self.replies);
             }
             None => {}
         }

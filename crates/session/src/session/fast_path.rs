@@ -223,7 +223,7 @@ impl Session {
         if !self.can_use_fast_path() {
             return;
         }
-        self.end_batch();
+        self.batch.end_if_answered(&self.replies);
         let (mut start, mut keys) = (self.input.start(), 0);
         while keys < keys_max {
             let first = ranges.len();

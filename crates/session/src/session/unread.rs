@@ -107,8 +107,9 @@ impl Session {
     /// reads nothing.
     pub(crate) fn dismiss_if_deadlocked(&mut self) {
         let (now_us, unsent) = (self.connection.clients.now_us(), self.replies.output_bytes());
-        let awaits_cluster =
-            self.unanswered() != 0 && !self.memory.has_deferred_reads() && !self.is_between_steps();
+        let awaits_cluster = self.unanswered() != 0
+            && !self.memory.has_deferred_reads()
+            && !self.batch.is_between_steps(&self.replies);
         let waits_for_client =
             OUTPUT_PAUSE_BYTES <= unsent && !awaits_cluster && !self.next_command.is_paused();
         let here = (self.replies.first_ticket(), unsent);
