@@ -65,7 +65,7 @@ impl Session {
         let Some((spec, layout)) = spec.zip(layout).filter(|_| self.divided.is_none()) else {
             return self.reject_large(spec, "");
         };
-        if self.multi.is_some() {
+        if self.multi.is_open() {
             return self.reject_large(Some(spec), " inside MULTI");
         }
         // The invalidation of an early piece's key could reach the client before the value, which it would then keep.

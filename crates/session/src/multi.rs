@@ -7,6 +7,7 @@
 mod evaluated;
 pub(crate) mod queued;
 mod rights;
+pub(crate) mod state;
 pub(crate) mod transaction;
 pub(crate) mod watched;
 
@@ -19,8 +20,6 @@ use crate::dispatch::{Dispatch, cross_slot, slots_of};
 use crate::replies::recent_args;
 use crate::session::{Due, Pending};
 use crate::{Answer, Args, ClientCommand, Host, Session, Slots, Ticket, connection};
-use core::mem::take;
-use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{
     Command, CommandDecoder, CommandSpec, DISCARDED, ErrorClass, Limits, ReplyWriter, Scope, reply,
 };
@@ -52,21 +51,18 @@ impl Session {
         start: usize,
         host: &dyn Host,
     ) -> Option<Ticket> {
-        let reply: &[u8] = match (spec.command, self.multi.is_some()) {
+        let reply: &[u8] = match (spec.command, self.multi.is_open()) {
             (Command::Exec, true) => return self.exec(start, host),
             (Command::Exec, false) => b"-ERR EXEC without MULTI\r\n",
             (Command::Discard, false) => b"-ERR DISCARD without MULTI\r\n",
             (Command::Multi, true) => b"-ERR MULTI calls can not be nested\r\n",
             (Command::Multi, false) => {
-                let mut multi = Box::new(Transaction::new(self.connection.database, host));
-                multi.rights.clone_from(&self.connection.rights);
-                self.multi = Some(multi);
-                self.record_queued();
+                self.multi.begin(&self.connection, host);
                 OK
             }
             // DISCARD inside a transaction, or UNWATCH outside one. Inside one, UNWATCH is queued.
             _ => {
-                self.discard();
+                self.multi.end(&self.connection.record);
                 OK
             }
         };
@@ -74,38 +70,19 @@ impl Session {
         None
     }
 
-    /// Drops the open transaction and the watched keys.
-    pub(crate) fn discard(&mut self) {
-        (self.multi, self.watched) = Default::default();
-        self.record_queued();
-        self.record_watched();
-    }
-
     /// Whether the client watches a key.
     pub fn is_watching(&self) -> bool {
-        !self.watched.is_empty()
-    }
-
-    /// Publishes the number of watched keys for CLIENT LIST and INFO.
-    pub(crate) fn record_watched(&self) {
-        self.connection.record.watched_keys.store(self.watched.len() as u64, Relaxed);
-    }
-
-    /// Publishes the size of the open transaction for CLIENT LIST.
-    fn record_queued(&self) {
-        self.connection
-            .record
-            .set_queued(self.multi.as_ref().map(|multi| (multi.steps.len(), multi.held_bytes)));
+        self.multi.is_watching()
     }
 
     /// Answers a command with an error without executing it. An open transaction will then abort at EXEC.
     pub(crate) fn reject(&mut self, spec: Option<&'static CommandSpec>, error: &str) {
         // As in Redis, a rejected EXEC ends the transaction at once.
         if spec.is_some_and(|spec| spec.command == Command::Exec) {
-            self.discard();
+            self.multi.end(&self.connection.record);
             return self.refuse(spec, &aborted(error));
         }
-        if let Some(multi) = &mut self.multi {
+        if let Some(multi) = self.multi.transaction_mut() {
             multi.is_aborted = true;
         }
         self.refuse(spec, error);
@@ -119,7 +96,7 @@ impl Session {
         start: usize,
         host: &dyn Host,
     ) {
-        let Some(multi) = &mut self.multi else { return };
+        let Some(multi) = self.multi.transaction_mut() else { return };
         let (whole, args) = self.input.command(start, multi.database);
         let protocol = self.connection.protocol();
         // Format the MONITOR line now, while the arguments are at hand.
@@ -214,15 +191,14 @@ impl Session {
             Ok(()) => self.replies.write_raw(|out| out.extend_from_slice(b"+QUEUED\r\n")),
             Err(error) => self.reject(Some(spec), &error),
         }
-        self.record_queued();
+        self.multi.record_queued(&self.connection.record);
     }
 
     /// Ends the open transaction. Returns EXEC's ticket if a partition must execute it.
     fn exec(&mut self, start: usize, host: &dyn Host) -> Option<Ticket> {
         // EXEC clears the watched keys whatever its outcome.
-        let (mut multi, watched) = (self.multi.take()?, take(&mut self.watched));
-        self.record_queued();
-        self.record_watched();
+        let (multi, watched) = self.multi.end(&self.connection.record);
+        let mut multi = multi?;
         let ticket = self.expect(multi.spec(), start);
         if multi.returns_data {
             self.replies.expect_data();
@@ -285,7 +261,7 @@ impl Session {
     pub(crate) fn exec_command(&self, ticket: Ticket) -> Option<ClientCommand<'_>> {
         let Pending::Exec(multi) = self.pending.get(&ticket)? else { return None };
         let command = self.client_command(ticket, multi.spec(), multi.slots(), multi.args());
-        // The watched keys are no longer in `self.watched`, but must still be checked at the leader.
+        // The watched keys are no longer in `self.multi`, but must still be checked at the leader.
         let is_readonly = command.is_readonly && !multi.has_watched_keys() && !multi.has_fence();
         Some(ClientCommand { is_readonly, ..command })
     }

@@ -45,8 +45,8 @@ use crate::commands::script;
 use crate::commands::script::publishers::Publishers;
 use crate::connection::Connection;
 use crate::divided::Divided;
+use crate::multi::state::Multi;
 use crate::multi::transaction::{TRANSACTION_BYTES_MAX, Transaction};
-use crate::multi::watched::Watched;
 use crate::replies::recent_args::RecentArgs;
 
 use crate::replies::{ReplyQueue, pushes};
@@ -198,6 +198,7 @@ pub struct Session {
     pub(crate) ending: ending::Ending,
     pub(crate) awaited: awaited::Awaited,
     pub(crate) memory: memory::Memory,
+    pub(crate) multi: Multi,
     pub(crate) replies: ReplyQueue,
     pub(crate) recent_args: RecentArgs,
     pub(crate) pending: BTreeMap<Ticket, Pending>,
@@ -207,11 +208,8 @@ pub struct Session {
     pub(crate) publishers: Publishers,
     pub(crate) batch: Batch,
     pipeline: resends::Pipeline,
-    /// The commands queued since MULTI; `None` outside a transaction.
-    pub(crate) multi: Option<Box<Transaction>>,
     /// The command whose pieces are being executed. One of them is unanswered, or is the next command in `input`.
     pub(crate) divided: Option<Box<Divided>>,
-    pub(crate) watched: Watched,
     pub(crate) flush: flush::TimedFlush,
     /// Bytes held by unanswered transactions and hub operations.
     pub(crate) executing_bytes: usize,
@@ -239,6 +237,7 @@ impl Session {
             ending: Default::default(),
             awaited: Default::default(),
             memory: Default::default(),
+            multi: Multi::default(),
             replies,
             recent_args: RecentArgs::default(),
             pending: BTreeMap::new(),
@@ -247,9 +246,7 @@ impl Session {
             publishers: Publishers::default(),
             batch: Batch::default(),
             pipeline: Default::default(),
-            multi: None,
             divided: None,
-            watched: Watched::default(),
             flush: Default::default(),
             executing_bytes: 0,
         }
@@ -290,7 +287,7 @@ impl Session {
     /// The database of the next command. Inside MULTI, a queued SELECT has already changed it.
     #[inline]
     pub fn database(&self) -> u8 {
-        self.multi.as_ref().map_or(self.connection.database, |multi| multi.database)
+        self.multi.transaction().map_or(self.connection.database, |multi| multi.database)
     }
 
     /// Whether the caller should read the socket: not while too much is unanswered or unread.

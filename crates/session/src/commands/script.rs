@@ -243,7 +243,7 @@ impl Session {
         start: usize,
         host: &dyn Host,
     ) -> Option<Next> {
-        let multi = self.multi.as_ref().filter(|multi| !multi.is_aborted)?;
+        let multi = self.multi.transaction().filter(|multi| !multi.is_aborted)?;
         let args = self.input.args(start, multi.database);
         if !spec.command.is_script() {
             let (_, Step::Loaded(_)) = multi.steps.last()? else { return None };
@@ -260,12 +260,12 @@ impl Session {
         let may_publish = !multi.may_cross_slots
             && prepared.as_ref().map_or(true, |traits| self.names_publish(spec, args, *traits, None, host));
         let is_distributed = multi.slots() == Slots::Many;
-        self.multi.as_mut()?.may_script_publish |= may_publish;
+        self.multi.transaction_mut()?.may_script_publish |= may_publish;
         let mut job = prepared.err()?;
         // The EVAL that brings the script may run in another partition.
         if matches!(spec.command, Command::EvalSha | Command::EvalShaRo)
             && is_distributed
-            && let Some(body) = self.multi.as_mut()?.evaluated_body(args.get(1))
+            && let Some(body) = self.multi.transaction_mut()?.evaluated_body(args.get(1))
         {
             *job = Job::keep(
                 body,
@@ -375,7 +375,8 @@ impl Session {
         self.executing_bytes -= job.bytes();
         let mut progress = job.advance(&answer.bytes(), self.mode, &self.connection.clients);
         // A queued SCRIPT LOAD has been answered with QUEUED, and EXEC needs its reply.
-        if let Some((_, Step::Loaded(kept))) = self.multi.as_mut().and_then(|multi| multi.steps.last_mut())
+        if let Some((_, Step::Loaded(kept))) =
+            self.multi.transaction_mut().and_then(|multi| multi.steps.last_mut())
             && self.replies.asked(ticket).is_some_and(|asked| asked.spec.name == "script|load")
             && !matches!(progress, Progress::Asks)
         {

@@ -127,10 +127,11 @@ impl Session {
     pub(crate) fn joins_batch(&self, dispatch: &Dispatch) -> bool {
         self.mode == Mode::Proxy
             && match dispatch {
-                Dispatch::Host(spec, _) => !spec.is_blocking || self.multi.is_some(),
+                Dispatch::Host(spec, _) => !spec.is_blocking || self.multi.is_open(),
                 // The connection's own commands in a transaction may publish, or change how earlier commands are sent.
                 Dispatch::Transaction(spec) => {
-                    spec.command != Command::Exec || self.multi.as_ref().is_none_or(|multi| !multi.is_mixed)
+                    spec.command != Command::Exec
+                        || self.multi.transaction().is_none_or(|multi| !multi.is_mixed)
                 }
                 _ => false,
             }
@@ -141,7 +142,7 @@ impl Session {
     pub(crate) fn is_harmless_in_batch(&self, dispatch: &Dispatch) -> bool {
         dispatch.executes().is_none_or(|spec| {
             matches!(spec.command, Command::Ping | Command::Echo | Command::Select)
-                || self.multi.is_some() && multi::is_queued(spec)
+                || self.multi.is_open() && multi::is_queued(spec)
         })
     }
 
@@ -177,9 +178,9 @@ impl Session {
             Slots::None | Slots::Many => CommandGroup::Alone,
         };
         let spec = dispatch.executes()?;
-        if let Some(multi) = &self.multi {
+        if let Some(multi) = self.multi.transaction() {
             // Watched keys may be in other slots, and the connection's own commands may publish.
-            let is_alone = multi.is_mixed || !self.watched.is_empty();
+            let is_alone = multi.is_mixed || self.multi.is_watching();
             let run =
                 if is_alone { CommandGroup::Alone } else { of_slots(multi.slots(), multi.spec().is_write) };
             return (spec.command == Command::Exec).then_some(run);

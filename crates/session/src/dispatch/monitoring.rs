@@ -72,7 +72,8 @@ impl Session {
             return;
         }
         let Some(line) = self.connection.monitor_line(spec, args) else { return };
-        match self.multi.as_mut().filter(|multi| spec.command == Command::Exec && !multi.is_aborted) {
+        match self.multi.transaction_mut().filter(|multi| spec.command == Command::Exec && !multi.is_aborted)
+        {
             Some(multi) if multi.has_monitored_scripts => multi.shown.push((multi.steps.len(), line)),
             Some(multi) => self.connection.show(multi.shown.iter().map(|(_, line)| line).chain([&line])),
             None => self.connection.show([line]),

@@ -114,7 +114,7 @@ impl Session {
 
     /// Whether the command at `start` may write or publish. `None` for an EVALSHA whose flags only a partition knows.
     fn may_write(&self, spec: &CommandSpec, start: usize, host: &dyn Host) -> Option<bool> {
-        match self.multi.as_deref() {
+        match self.multi.transaction() {
             Some(multi) if spec.command == Command::Exec => {
                 Some(!multi.is_aborted && self.may_transaction_write(multi, host))
             }

@@ -127,8 +127,7 @@ impl Session {
             }
             Pending::Watch(database, keys) => {
                 let answer = answer.bytes();
-                let reply = self.watched.add(database, keys, &answer);
-                self.record_watched();
+                let reply = self.multi.watch(database, keys, &answer, &self.connection.record);
                 self.answer(ticket, reply);
             }
             Pending::Exec(multi) => self.answer_exec(ticket, multi, answer),
@@ -190,7 +189,7 @@ impl Session {
         if let Some(spec) = spec {
             self.connection.clients.stats().rejected(spec);
             // Libraries subscribe once on each connection, and never repeat that after an error.
-            if pubsub::is_subscribe(spec) && self.multi.is_none() && invites_resend(error.as_bytes()) {
+            if pubsub::is_subscribe(spec) && !self.multi.is_open() && invites_resend(error.as_bytes()) {
                 return self.close();
             }
             self.notice_refusal(spec, error);
@@ -221,7 +220,7 @@ impl Session {
         }
         self.log_if_all_are_slow(spec, start);
         if spec.command == Command::Reset {
-            self.discard();
+            self.multi.end(&self.connection.record);
             self.reset_subscriptions();
             self.input.allow(Allowance::Unauthenticated);
         }

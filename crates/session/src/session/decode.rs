@@ -106,7 +106,7 @@ impl Session {
         args: Args<'a>,
     ) -> ClientCommand<'a> {
         // Reads after WATCH go to the leader: a follower could return data older than the version that WATCH saw.
-        let is_watching = || spec.command == Command::Watch || !self.watched.is_empty();
+        let is_watching = || spec.command == Command::Watch || self.multi.is_watching();
         // A follower may not know yet that a lock has passed to another owner.
         let needs_leader = || is_watching() || spec.command == Command::LockFence;
         ClientCommand {
@@ -208,7 +208,9 @@ impl Session {
         };
         self.connection.asked(spec);
         self.is_silent = false;
-        let Some(multi) = &mut self.multi else { return Some(Next::Decoded(spec, Slots::One(slot))) };
+        let Some(multi) = self.multi.transaction_mut() else {
+            return Some(Next::Decoded(spec, Slots::One(slot)));
+        };
         // A queued SELECT has changed the transaction's database, but not yet the connection's.
         let slot = if multi.database == args.database {
             slot
@@ -237,7 +239,7 @@ impl Session {
         let mut dispatch = refusal.unwrap_or_else(|| classify(self.mode, args, &mut self.connection, host));
         if self.batch.gap.is_open() {
             let (bytes, now_us) = (self.input.bytes().len() - start, self.connection.clients.now_us());
-            dispatch = self.batch.gap.check(dispatch, self.multi.as_deref(), bytes, now_us);
+            dispatch = self.batch.gap.check(dispatch, self.multi.transaction(), bytes, now_us);
         }
         if self.connection.clients.is_paused_for_split() && Self::waits_for_split(&dispatch) {
             self.input.seek(start);
@@ -252,7 +254,7 @@ impl Session {
             }
             other => matches!(other, Dispatch::MetaRequest(_, MetaChange::Functions(_))),
         };
-        let needs_order = self.multi.is_none() && needs_order(&dispatch, args, host);
+        let needs_order = !self.multi.is_open() && needs_order(&dispatch, args, host);
         let must_wait = if self.joins_batch(&dispatch) {
             self.connection.order.end_run();
             // The reply to a piece is consumed at once, and so could not be taken back.
@@ -275,7 +277,7 @@ impl Session {
         }
         // Inside MULTI, some errors are queued too, because Redis reports them only at EXEC.
         let queued =
-            self.multi.as_ref().and_then(|_| dispatch.accepted()).filter(|spec| multi::is_queued(spec));
+            self.multi.transaction().and_then(|_| dispatch.accepted()).filter(|spec| multi::is_queued(spec));
         // Do the bookkeeping once per command. One that was put back has been through it already.
         if !self.next_command.take_returned() {
             if let Some(spec) = dispatch.executes() {
@@ -301,13 +303,13 @@ impl Session {
                 // A transaction that is bound to abort reads nothing, so its keys are not tracked. The command has no
                 // ticket yet; it will get the next one.
                 let is_dropped =
-                    queued.is_some() && self.multi.as_ref().is_some_and(|multi| multi.is_aborted);
+                    queued.is_some() && self.multi.transaction().is_some_and(|multi| multi.is_aborted);
                 let (spec, ticket) = (
                     dispatch.executes().filter(|_| !is_dropped),
                     self.replies.last_ticket().0.wrapping_add(1),
                 );
                 let args = self.input.args(start, database);
-                self.connection.record_reads(spec, args, self.multi.as_deref(), ticket);
+                self.connection.record_reads(spec, args, self.multi.transaction(), ticket);
             }
         }
         if let Some(spec) = queued {
@@ -331,10 +333,10 @@ impl Session {
             Dispatch::Host(spec, slots) if spec.command != Command::Watch => {
                 return Some(Next::Decoded(spec, slots));
             }
-            Dispatch::Host(watch, _) if self.multi.is_some() => {
+            Dispatch::Host(watch, _) if self.multi.is_open() => {
                 self.answer_at_once(watch, start, b"-ERR WATCH inside MULTI is not allowed\r\n");
             }
-            Dispatch::Host(watch, slots) => match self.watched.admit(args) {
+            Dispatch::Host(watch, slots) => match self.multi.admit_watch(args) {
                 Ok(()) => return Some(Next::Decoded(watch, slots)),
                 // `admit` has already marked the watched keys as incomplete, so the next EXEC will not run.
                 Err(error) => self.refuse(Some(watch), error),
@@ -367,7 +369,7 @@ impl Session {
                 self.defer_tracking(spec, start, host)
             }
             Dispatch::Connection(spec) => self.execute(spec, start, host),
-            Dispatch::Server(_) if self.multi.is_some() => {
+            Dispatch::Server(_) if self.multi.is_open() => {
                 self.reject(None, "ERR Command not allowed inside a transaction");
             }
             Dispatch::Server(ServerCommand::Shutdown) => {

@@ -154,7 +154,7 @@ impl Session {
             && connection.import_mark == 0
             && !connection.clients.is_slow(0)
             && !self.next_command.is_returned()
-            && self.multi.is_none()
+            && !self.multi.is_open()
             && self.divided.is_none()
             && self.due.is_none()
             && !self.batch.gap.is_open()

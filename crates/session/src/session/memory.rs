@@ -149,8 +149,7 @@ impl Session {
     /// Adds this session's memory to the total of all clients, in steps of [`HELD_STEP`] so that small commands touch
     /// no shared state. A session that takes the total over its limit is disconnected and its buffers are dropped.
     pub(crate) fn count_held(&mut self) {
-        let commands =
-            self.input.undecoded_bytes() + self.queued_bytes() + self.executing_bytes + self.watched.bytes;
+        let commands = self.input.undecoded_bytes() + self.multi.held_bytes() + self.executing_bytes;
         let divided = self.divided.as_ref().map_or(0, |divided| divided.held_bytes());
         let held =
             commands + divided + self.batch.held_bytes() + self.replies.held_bytes() + self.memory.host_bytes;

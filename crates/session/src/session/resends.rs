@@ -174,7 +174,7 @@ impl Session {
             start = end;
             args.clear();
         }
-        start < input.len() || self.multi.as_ref().is_some_and(|multi| !multi.is_aborted)
+        start < input.len() || self.multi.transaction().is_some_and(|multi| !multi.is_aborted)
     }
 
     /// Whether the client of a cluster port is about to give up on a pipeline with writes, as when the disks of a majority hang.

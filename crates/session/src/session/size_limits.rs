@@ -55,7 +55,7 @@ impl Session {
     /// Refuses the command just decoded, which starts at `start`, if its copies would not fit into the process's memory.
     #[inline]
     pub(super) fn refuse_if_too_large(&mut self, start: usize) -> bool {
-        let bytes = self.input.start() - start + self.queued_bytes();
+        let bytes = self.input.start() - start + self.multi.queued_bytes();
         bytes > SMALL_COMMAND_BYTES && self.refuse_large(start, bytes)
     }
 
@@ -70,7 +70,7 @@ impl Session {
         let Some(name) = self.input.name(start) else { return false };
         let spec = self.connection.look_up(name);
         // EXEC and DISCARD must still end the transaction.
-        if spec.is_some_and(|spec| !crate::multi::is_queued(spec)) && self.multi.is_some() {
+        if spec.is_some_and(|spec| !crate::multi::is_queued(spec)) && self.multi.is_open() {
             return false;
         }
         self.reject_for_memory(spec);
@@ -120,14 +120,9 @@ impl Session {
         if self.is_blocked() || self.replies.output_bytes() >= OUTPUT_PAUSE_BYTES {
             held
         } else if self.replies.unanswered() == 0 {
-            HeldCommands { arriving_bytes: input.arriving_bytes + self.queued_bytes(), ..held }
+            HeldCommands { arriving_bytes: input.arriving_bytes + self.multi.queued_bytes(), ..held }
         } else {
             HeldCommands { executing_bytes: input.executing_bytes.max(self.executing_bytes), ..held }
         }
-    }
-
-    /// Bytes of the commands since MULTI.
-    pub(super) fn queued_bytes(&self) -> usize {
-        self.multi.as_ref().map_or(0, |multi| multi.held_bytes)
     }
 }

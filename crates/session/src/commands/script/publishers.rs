@@ -56,7 +56,7 @@ impl Session {
     #[inline]
     pub(crate) fn waits_for_publisher(&self, dispatch: &Dispatch) -> bool {
         let Some((ticket, slots)) = self.publishers.last else { return false };
-        let could_overtake = match (dispatch, &self.multi) {
+        let could_overtake = match (dispatch, self.multi.transaction()) {
             (Dispatch::Host(spec, own), None) => spec.command.is_script() && spec.is_write && *own != slots,
             (Dispatch::Transaction(spec), Some(multi)) if spec.command == Command::Exec => {
                 multi.slots() != slots
