@@ -343,7 +343,7 @@ impl Hub {
         scheduled.retain(|&client| {
             while let Some(session) = clients.session(client) {
                 self.track(client, session);
-                if session.take_reset() {
+                if session.hub_ops.take_reset() {
                     self.leave_all(client);
                 }
                 if take(&mut session.hub_ops.has_new_rights) {

@@ -370,7 +370,7 @@ impl Session {
         self.input.allow(self.input.allowance());
         self.replies.free_buffers();
         self.batch.free_buffers();
-        self.free_hub_ops();
+        self.hub_ops.free_buffer();
         self.recent_args.free_buffer();
         self.update_held();
         true

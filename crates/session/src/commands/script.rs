@@ -210,7 +210,9 @@ impl Session {
                     || slots == Slots::None && traits.may_call
                     || record == Some(Record::Unknown)
                     || record == Some(Record::CrossesSlots) && self.mode == Mode::Node;
-                if !is_awaited && slots != Slots::Many && self.names_publish(spec, args, traits, script, host)
+                if !is_awaited
+                    && slots != Slots::Many
+                    && self.connection.names_publish(spec, args, traits, script, host)
                 {
                     let script = script.unwrap_or_else(|| script_use(spec, args, host));
                     self.publishers.add_script(script, slots, &self.replies, &self.connection.clients);
@@ -258,7 +260,9 @@ impl Session {
         let prepared = self.prepare(spec, slots, args, host);
         // All later commands wait for a transaction that may cross slots.
         let may_publish = !multi.may_cross_slots
-            && prepared.as_ref().map_or(true, |traits| self.names_publish(spec, args, *traits, None, host));
+            && prepared
+                .as_ref()
+                .map_or(true, |traits| self.connection.names_publish(spec, args, *traits, None, host));
         let is_distributed = multi.slots() == Slots::Many;
         self.multi.transaction_mut()?.may_script_publish |= may_publish;
         let mut job = prepared.err()?;

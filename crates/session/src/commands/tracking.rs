@@ -1,11 +1,9 @@
 //! CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO.
 
 use super::client::on_or_off;
+use crate::Args;
 use crate::connection::cache::Tracking;
 use crate::connection::{Connection, NOT_INTEGER, Outcome, SYNTAX, integer};
-use crate::session::NO_MAP;
-use crate::session::hub_ops::HubOp;
-use crate::{Args, Host, Session};
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{CommandSpec, ReplyWriter};
 use ringfort_wire::hub::NAME_BYTES_MAX;
@@ -36,7 +34,7 @@ pub(crate) fn is_start(spec: &CommandSpec, args: Args<'_>) -> bool {
 
 impl TrackingOptions {
     /// Checks the options against each other and against the `old` ones in effect, in the same order as Redis.
-    fn check(&self, old: Option<&Self>) -> Outcome {
+    pub(crate) fn check(&self, old: Option<&Self>) -> Outcome {
         let switch = |what| {
             format!(
                 "ERR You can't switch {what} before disabling tracking for this client, and then re-enabling it with a \
@@ -100,35 +98,6 @@ impl TrackingOptions {
     }
 }
 
-impl Session {
-    /// Leaves the CLIENT TRACKING ON that starts at `start` to the hub.
-    pub(crate) fn defer_tracking(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) {
-        let options = match host.map() {
-            None => Err(NO_MAP.to_owned()),
-            Some(_) => self.connection.tracking_options(self.input.args(start, 0)),
-        };
-        match options.and_then(|options| options.check(self.tracking()).map(|()| options)) {
-            Ok(options) => {
-                let ticket = self.expect(spec, start);
-                self.add_hub_op(ticket, HubOp::Track(options));
-            }
-            Err(error) => self.refuse(Some(spec), &error),
-        }
-    }
-
-    /// Turns tracking on, or changes its options.
-    pub(crate) fn start_tracking(&mut self, mut options: TrackingOptions) {
-        let Connection { cache, record, .. } = &mut self.connection;
-        record.set_tracking(Some(options.redirect), options.is_broadcast);
-        let tracking = cache.tracking.get_or_insert_default();
-        // A repeated CLIENT TRACKING ON adds to the prefixes, and replaces the other options.
-        options.prefixes.append(&mut tracking.options.prefixes);
-        options.prefixes.sort_unstable();
-        options.prefixes.dedup();
-        tracking.options = options;
-    }
-}
-
 impl Connection {
     /// Executes CLIENT GETREDIR, TRACKINGINFO, CACHING or TRACKING OFF.
     pub(crate) fn client_tracking(
@@ -159,7 +128,7 @@ impl Connection {
         Ok(())
     }
 
-    fn tracking_options(&self, args: Args<'_>) -> Result<TrackingOptions, String> {
+    pub(crate) fn tracking_options(&self, args: Args<'_>) -> Result<TrackingOptions, String> {
         let (mut options, mut words) = (TrackingOptions::default(), args.iter().skip(3));
         while let Some(word) = words.next() {
             match &word.to_ascii_lowercase()[..] {
@@ -209,5 +178,17 @@ impl Connection {
         out.bulk(b"prefixes");
         out.array(options.prefixes.len());
         options.prefixes.iter().for_each(|prefix| out.bulk(prefix));
+    }
+
+    /// Turns tracking on, or changes its options.
+    pub(crate) fn start_tracking(&mut self, mut options: TrackingOptions) {
+        let Self { cache, record, .. } = self;
+        record.set_tracking(Some(options.redirect), options.is_broadcast);
+        let tracking = cache.tracking.get_or_insert_default();
+        // A repeated CLIENT TRACKING ON adds to the prefixes, and replaces the other options.
+        options.prefixes.append(&mut tracking.options.prefixes);
+        options.prefixes.sort_unstable();
+        options.prefixes.dedup();
+        tracking.options = options;
     }
 }

@@ -188,7 +188,7 @@ impl Hub {
             return caller.fail(super::pubsub::subscriptions::TOO_MANY, clients);
         }
         let Some(session) = clients.session(caller.client) else { return };
-        session.start_tracking(options);
+        session.connection.start_tracking(options);
         self.caches.clients.insert(caller.client);
         let joined = names.iter().filter_map(|name| self.join(caller.client, Topic::Prefix, name));
         let prefixes: Vec<u64> = joined.map(|(id, _)| id).collect();

@@ -124,7 +124,7 @@ impl Session {
     /// reply since Redis 7.2.
     #[inline]
     pub(crate) fn hold_behind_publication(&mut self) {
-        if let Some(ticket) = self.await_publication() {
+        if let Some(ticket) = self.hub_ops.await_publication(&self.replies, &mut self.awaited) {
             self.pushes.hold_for(ticket);
         }
     }

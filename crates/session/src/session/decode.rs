@@ -255,10 +255,12 @@ impl Session {
             other => matches!(other, Dispatch::MetaRequest(_, MetaChange::Functions(_))),
         };
         let needs_order = !self.multi.is_open() && needs_order(&dispatch, args, host);
+        let is_behind_publisher =
+            self.publishers.holds_back(&dispatch, self.multi.transaction(), &self.replies);
         let must_wait = if self.joins_batch(&dispatch) {
             self.connection.order.end_run();
             // The reply to a piece is consumed at once, and so could not be taken back.
-            self.divided.is_some() && self.replies.unanswered() != 0 || self.waits_for_publisher(&dispatch)
+            self.divided.is_some() && self.replies.unanswered() != 0 || is_behind_publisher
         } else {
             let is_behind_batch = !self.batch.is_empty() && !self.is_harmless_in_batch(&dispatch);
             self.replies.unanswered() != 0
@@ -266,7 +268,7 @@ impl Session {
                     || changes_replicas
                     || needs_order
                     || matches!(dispatch, Dispatch::Server(_)))
-                || self.waits_for_publisher(&dispatch)
+                || is_behind_publisher
                 || self.waits_for_order(&dispatch, start)
         };
         if must_wait {

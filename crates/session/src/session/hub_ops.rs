@@ -4,11 +4,12 @@
 //! announce `k` before it is written. Publications do not wait for each other. After any other hub operation, nothing
 //! is decoded until it is answered.
 
+use super::awaited::Awaited;
 use crate::commands::pubsub::{self, Message, Query, SequenceCounter};
 use crate::multi::transaction::Transaction;
-use crate::replies::CommandInfo;
-use crate::session::{Due, Pending};
-use crate::{Args, Session, Ticket};
+use crate::replies::{CommandInfo, ReplyQueue};
+use crate::session::{Due, NO_MAP, Pending};
+use crate::{Args, Host, Session, Ticket};
 use ringfort_resp::{CommandDecoder, CommandSpec, Limits};
 use ringfort_wire::hub::Topic;
 use std::collections::VecDeque;
@@ -53,6 +54,40 @@ pub(crate) struct HubOps {
     is_reset: bool,
     /// Whether the user has changed, and the hub has not checked the subscriptions yet.
     pub(crate) has_new_rights: bool,
+}
+
+impl HubOps {
+    /// The hub operation of a ticket, if it has not started.
+    pub(crate) fn queued(&self, ticket: Ticket) -> Option<&HubOp> {
+        let queue = &self.queue;
+        queue.binary_search_by_key(&ticket, |(queued, _)| *queued).ok().map(|i| &queue[i].1)
+    }
+
+    /// Stops decoding until the PUBLISH or SPUBLISH that started last is answered, and returns its ticket. A message may
+    /// then wait for that answer, because no RESET or HELLO can come in between.
+    ///
+    /// Returns `None` if it is answered, or if decoding already waits for a command that may be answered first.
+    #[inline]
+    pub(crate) fn await_publication(&self, replies: &ReplyQueue, awaited: &mut Awaited) -> Option<Ticket> {
+        let ticket = self.last_publication.filter(|ticket| !replies.is_answered(*ticket))?;
+        match awaited.ticket() {
+            Some(later) if ticket < later => {
+                self.queue.back().is_some_and(|(queued, _)| *queued == later).then_some(ticket)
+            }
+            _ => {
+                awaited.begin(ticket);
+                Some(ticket)
+            }
+        }
+    }
+
+    pub(crate) fn take_reset(&mut self) -> bool {
+        core::mem::take(&mut self.is_reset)
+    }
+
+    pub(super) fn free_buffer(&mut self) {
+        self.queue.shrink_to_fit();
+    }
 }
 
 impl Session {
@@ -102,12 +137,6 @@ impl Session {
         self.executing_bytes += wrapped.len();
         self.count_held();
         self.follow_cross_slot();
-    }
-
-    /// The hub operation of a ticket, if it has not started.
-    pub(crate) fn queued_hub_op(&self, ticket: Ticket) -> Option<&HubOp> {
-        let queue = &self.hub_ops.queue;
-        queue.binary_search_by_key(&ticket, |(queued, _)| *queued).ok().map(|i| &queue[i].1)
     }
 
     /// Answers an EXEC whose `reply` lacks the replies of its hub operations, each of which belongs at an offset.
@@ -169,24 +198,6 @@ impl Session {
         queue.pop_front()
     }
 
-    /// Stops decoding until the PUBLISH or SPUBLISH that started last is answered, and returns its ticket. A message may
-    /// then wait for that answer, because no RESET or HELLO can come in between.
-    ///
-    /// Returns `None` if it is answered, or if decoding already waits for a command that may be answered first.
-    #[inline]
-    pub(crate) fn await_publication(&mut self) -> Option<Ticket> {
-        let ticket = self.hub_ops.last_publication.filter(|ticket| !self.replies.is_answered(*ticket))?;
-        match self.awaited.ticket() {
-            Some(later) if ticket < later => {
-                self.hub_ops.queue.back().is_some_and(|(queued, _)| *queued == later).then_some(ticket)
-            }
-            _ => {
-                self.awaited.begin(ticket);
-                Some(ticket)
-            }
-        }
-    }
-
     /// Releases the accounting for names, just before the hub answers the awaited operation.
     pub(crate) fn end_hub_op(&mut self, ticket: Ticket) {
         if self.awaited.ticket() == Some(ticket) {
@@ -204,10 +215,6 @@ impl Session {
         self.set_subscriptions([0; 3]);
     }
 
-    pub(crate) fn take_reset(&mut self) -> bool {
-        core::mem::take(&mut self.hub_ops.is_reset)
-    }
-
     /// Marks the client as gone. Returns whether publications are still waiting for its writes, which are executed
     /// regardless.
     pub(crate) fn abandon(&mut self) -> bool {
@@ -221,7 +228,18 @@ impl Session {
                 .any(|pending| matches!(pending, Pending::Exec(multi) if publishes(multi)))
     }
 
-    pub(crate) fn free_hub_ops(&mut self) {
-        self.hub_ops.queue.shrink_to_fit();
+    /// Leaves the CLIENT TRACKING ON that starts at `start` to the hub.
+    pub(crate) fn defer_tracking(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) {
+        let options = match host.map() {
+            None => Err(NO_MAP.to_owned()),
+            Some(_) => self.connection.tracking_options(self.input.args(start, 0)),
+        };
+        match options.and_then(|options| options.check(self.tracking()).map(|()| options)) {
+            Ok(options) => {
+                let ticket = self.expect(spec, start);
+                self.add_hub_op(ticket, HubOp::Track(options));
+            }
+            Err(error) => self.refuse(Some(spec), &error),
+        }
     }
 }

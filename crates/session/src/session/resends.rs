@@ -207,6 +207,6 @@ impl Session {
     fn awaits_partition(&self, ticket: Ticket, spec: &CommandSpec) -> bool {
         spec.scope != Scope::Connection
             && !self.awaited.is_blocking(ticket)
-            && self.queued_hub_op(ticket).is_none()
+            && self.hub_ops.queued(ticket).is_none()
     }
 }

@@ -137,7 +137,7 @@ impl Session {
     }
 
     fn later_command(&self, ticket: Ticket) -> LaterCommand {
-        match (self.replies.asked(ticket), self.queued_hub_op(ticket)) {
+        match (self.replies.asked(ticket), self.hub_ops.queued(ticket)) {
             (None, _) => LaterCommand::Harmless,
             _ if self.cross_slot.tickets.contains(&ticket) || self.batch.is_unsent(ticket) => {
                 LaterCommand::Harmless

@@ -8,10 +8,12 @@
 
 use super::{reach_of, script_use};
 use crate::clients::WorkerClients;
+use crate::connection::Connection;
 use crate::dispatch::Dispatch;
+use crate::multi::transaction::Transaction;
 use crate::replies::ReplyQueue;
 use crate::script_cache::{ScriptUse, Traits};
-use crate::{Args, Host, Session, Slots, Ticket};
+use crate::{Args, Host, Slots, Ticket};
 use ringfort_resp::{Command, CommandSpec};
 use std::collections::VecDeque;
 
@@ -29,7 +31,7 @@ impl Publishers {
         self.last = Some((ticket, slots));
     }
 
-    /// Adds the script that gets the next ticket, and that [names PUBLISH](Session::names_publish).
+    /// Adds the script that gets the next ticket, and that [names PUBLISH](Connection::names_publish).
     #[cold]
     pub(super) fn add_script(
         &mut self,
@@ -49,14 +51,17 @@ impl Publishers {
             }
         }
     }
-}
 
-impl Session {
     /// Whether a command must wait for an earlier one that may publish.
     #[inline]
-    pub(crate) fn waits_for_publisher(&self, dispatch: &Dispatch) -> bool {
-        let Some((ticket, slots)) = self.publishers.last else { return false };
-        let could_overtake = match (dispatch, self.multi.transaction()) {
+    pub(crate) fn holds_back(
+        &self,
+        dispatch: &Dispatch,
+        multi: Option<&Transaction>,
+        replies: &ReplyQueue,
+    ) -> bool {
+        let Some((ticket, slots)) = self.last else { return false };
+        let could_overtake = match (dispatch, multi) {
             (Dispatch::Host(spec, own), None) => spec.command.is_script() && spec.is_write && *own != slots,
             (Dispatch::Transaction(spec), Some(multi)) if spec.command == Command::Exec => {
                 multi.slots() != slots
@@ -64,9 +69,19 @@ impl Session {
             }
             _ => false,
         };
-        could_overtake && !self.replies.is_answered(ticket)
+        could_overtake && !replies.is_answered(ticket)
     }
 
+    /// Records that the script with this ticket has published.
+    pub(crate) fn confirm(&self, ticket: Ticket, clients: &WorkerClients) {
+        let observed = &self.observed;
+        if let Ok(i) = observed.binary_search_by_key(&ticket, |(ticket, _)| *ticket) {
+            clients.scripts().publishing.confirm(observed[i].1);
+        }
+    }
+}
+
+impl Connection {
     /// Whether a script that may write has the word PUBLISH in its text or as an argument. `script` identifies it, if the
     /// caller knows that already. A connection whose batches keep all its commands in order need not know.
     #[inline]
@@ -81,7 +96,6 @@ impl Session {
         let is_in_text = || match spec.command {
             Command::EvalSha => traits.reach.publishes(),
             _ => self
-                .connection
                 .clients
                 .scripts()
                 .publishing
@@ -95,14 +109,6 @@ impl Session {
                 args.ranges[i].len() == "publish".len() && args.get(i).eq_ignore_ascii_case(b"publish")
             })
         };
-        spec.is_write && !self.connection.is_batched() && (is_in_text() || is_argument())
-    }
-
-    /// Records that the script with this ticket has published.
-    pub(crate) fn confirm_publisher(&self, ticket: Ticket) {
-        let observed = &self.publishers.observed;
-        if let Ok(i) = observed.binary_search_by_key(&ticket, |(ticket, _)| *ticket) {
-            self.connection.clients.scripts().publishing.confirm(observed[i].1);
-        }
+        spec.is_write && !self.is_batched() && (is_in_text() || is_argument())
     }
 }

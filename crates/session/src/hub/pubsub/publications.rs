@@ -350,7 +350,9 @@ fn sequenced_messages(caller: Caller, list: &[u8], clients: &mut impl HubClients
         .map(|(is_shard, channel, payload)| Message::new(is_shard, channel, payload))
         .collect();
     let Some(sequence_numbers) = reports::sequence_numbers(list) else { return messages };
-    let session = clients.session(caller.client).inspect(|session| session.confirm_publisher(caller.ticket));
+    let session = clients
+        .session(caller.client)
+        .inspect(|session| session.publishers.confirm(caller.ticket, &session.connection.clients));
     let multi = session.and_then(|session| session.pending_exec(caller.ticket));
     let of_scripts = messages.iter().map(|message| message.topic == Topic::Shard);
     let are_shard: Vec<_> = of_scripts.chain(multi.iter().flat_map(|multi| multi.publications())).collect();

@@ -80,7 +80,7 @@ fn a_pause_of_writes_holds_only_a_transaction_that_writes() {
 #[test]
 fn the_keys_of_a_distributed_read_are_tracked() {
     let mut session = session(Mode::Proxy);
-    session.start_tracking(Default::default());
+    session.connection.start_tracking(Default::default());
     session.push_input(b"SUNION a b\r\n");
     assert!(session.next(&proxy()).is_some());
     assert!(session.take_tracked().unwrap().with_slots().map(|(_, key)| key).eq([b"a", b"b"]));

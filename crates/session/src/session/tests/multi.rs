@@ -187,7 +187,7 @@ fn a_node_distributes_no_transaction() {
 #[test]
 fn the_keys_of_a_read_over_two_slots_are_tracked() {
     let (mut session, host, [x, y]) = (session(Mode::Proxy), newest(), neighbours());
-    session.start_tracking(Default::default());
+    session.connection.start_tracking(Default::default());
     session.push_input(format!("MULTI\r\nSUNION {x} {y}\r\nEXEC\r\n").as_bytes());
     assert!(session.next(&host).is_some());
     let keys = session.take_tracked().unwrap();
