@@ -2,6 +2,7 @@
 
 pub(crate) mod cache;
 pub(crate) mod order;
+mod redirection;
 pub(crate) mod rights;
 pub(crate) mod unauthenticated;
 

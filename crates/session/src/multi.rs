@@ -226,7 +226,8 @@ impl Session {
             // No command or watched key needs a partition.
             Ok(false) => self.finish_exec(ticket, &multi, b"*0\r\n", host),
             Ok(true) => {
-                let ask_slot = multi.first_key().and_then(|key| self.ask_slot_of_key(key));
+                let ask_slot =
+                    multi.first_key().and_then(|key| self.connection.ask_slot_of_key(self.mode, key));
                 self.replies.set_last_ask_slot(ask_slot);
                 // The connection's own commands run when the reply arrives, and later commands must see their effects.
                 // Held MONITOR lines are shown then too, and later lines must follow them.

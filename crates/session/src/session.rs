@@ -28,7 +28,6 @@ pub(crate) mod lease;
 pub(crate) mod memory;
 mod next_command;
 pub(crate) mod pending_reads;
-mod redirection;
 pub(crate) mod resends;
 mod signals;
 mod size_limits;
@@ -284,6 +283,50 @@ impl Session {
         self.connection.protocol()
     }
 
+    /// Whether RINGFORT SELECT is in force.
+    #[inline]
+    pub fn has_selected_partition(&self) -> bool {
+        self.connection.partition.is_some()
+    }
+
+    /// The [mark](ringfort_wire::request::CommandBody::mark_import) that the host must give the client's writes and holds;
+    /// 0 if the client is no import.
+    #[inline]
+    pub fn import_mark(&self) -> u8 {
+        self.connection.import_mark
+    }
+
+    /// Whether the client has CLIENT TRACKING on.
+    pub fn is_tracking(&self) -> bool {
+        self.connection.is_tracking()
+    }
+
+    /// Whether the session has something for [`Hub::track`](crate::hub::Hub::track).
+    #[inline]
+    pub fn has_tracked(&self) -> bool {
+        self.connection.cache.has_hub_updates
+    }
+
+    /// Whether the client tracks keys with NOLOOP: its own writes do not invalidate its cache.
+    #[inline]
+    pub fn is_no_loop(&self) -> bool {
+        self.connection.cache.options().is_some_and(|options| options.is_no_loop)
+    }
+
+    /// Whether the client has been shown the cluster's slots since the last call.
+    #[inline]
+    pub fn take_slots_shown(&mut self) -> bool {
+        core::mem::take(&mut self.connection.has_shown_slots)
+    }
+
+    /// Starts no further command until the unanswered ones are answered. After a split those take a detour to their
+    /// partition, on which a later command could overtake them.
+    pub fn await_unanswered(&mut self) {
+        if self.replies.unanswered() != 0 {
+            self.connection.order.note_split();
+        }
+    }
+
     /// The database of the next command. Inside MULTI, a queued SELECT has already changed it.
     #[inline]
     pub fn database(&self) -> u8 {
@@ -435,7 +478,7 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        self.show_held_lines();
+        self.connection.show_held_lines(&self.pending);
         self.record_unanswered();
         self.memory.end_limited(self.mode, &self.connection);
         self.memory.report(0, &self.connection);

@@ -4,7 +4,7 @@
 use crate::connection::SYNTAX;
 use crate::dispatch::{Dispatch, slots_of};
 use crate::session::NO_MAP;
-use crate::{Args, Host, Mode, Session, Slots};
+use crate::{Args, Host, Mode, Slots};
 use ringfort_resp::{Command, CommandSpec, loading_error, parse_i64, read_only_error};
 use ringfort_wire::MetaChange;
 use ringfort_wire::following::{Change, Completed, FenceStep};
@@ -63,15 +63,6 @@ pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, h
         _ => return Dispatch::error(spec, SYNTAX),
     };
     Dispatch::MetaRequest(spec, MetaChange::Import(change))
-}
-
-impl Session {
-    /// The [mark](ringfort_wire::request::CommandBody::mark_import) that the host must give the client's writes and holds;
-    /// 0 if the client is no import.
-    #[inline]
-    pub fn import_mark(&self) -> u8 {
-        self.connection.import_mark
-    }
 }
 
 /// The error of a blocking command that would wait in a loading database, or for a write that a following one refuses.

@@ -14,7 +14,7 @@
 use crate::connection::integer;
 use crate::dispatch::{Dispatch, slots_of};
 use crate::session::NO_MAP;
-use crate::{Args, Host, Session, Slots};
+use crate::{Args, Host, Slots};
 use ringfort_resp::{Command, CommandSpec, Scope};
 use ringfort_ring::{PartitionCount, PartitionId, unsharded_slot};
 use ringfort_wire::request::DATABASES;
@@ -24,14 +24,6 @@ use ringfort_wire::request::DATABASES;
 pub(crate) struct Selection {
     partition: PartitionId,
     partitions: PartitionCount,
-}
-
-impl Session {
-    /// Whether RINGFORT SELECT is in force.
-    #[inline]
-    pub fn has_selected_partition(&self) -> bool {
-        self.connection.partition.is_some()
-    }
 }
 
 /// Parses the database and the partition. The error is the text of the error reply.

@@ -404,7 +404,9 @@ impl Session {
                     None => self.answer_with(ticket, answer),
                 };
             }
-            Progress::Answers(reply) => self.ask_in_place_of(ticket, &reply).unwrap_or(reply),
+            Progress::Answers(reply) => {
+                self.connection.ask_in_place_of(&self.replies, ticket, &reply).unwrap_or(reply)
+            }
         };
         if let Some(line) = job.monitor_line {
             self.connection.show([line]);

@@ -7,11 +7,10 @@
 use crate::commands::tracking::TrackingOptions;
 use crate::connection::Connection;
 use crate::multi::transaction::Transaction;
-use crate::session::Due;
-use crate::{Args, Session, Ticket};
+use crate::replies::ReplyQueue;
+use crate::{Args, Ticket};
 use core::mem::{replace, take};
-use core::sync::atomic::Ordering::Relaxed;
-use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter};
+use ringfort_resp::{Command, CommandSpec};
 use ringfort_ring::Slot;
 use ringfort_wire::frame::{Reader, put_bytes};
 use ringfort_wire::hub::key_hash;
@@ -23,6 +22,8 @@ const BUCKETS: usize = 32;
 /// whole cache is invalidated instead.
 const OWED_MAX: usize = 1024;
 const OWED_BYTES_MAX: usize = 128 << 10;
+
+type Owed = BTreeMap<Option<Box<[u8]>>, u64>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
@@ -48,7 +49,7 @@ pub(crate) struct Tracking {
     /// The ticket after that of the latest script that must report the undeclared keys that it reads.
     scripts_end: u64,
     /// Invalidations to repeat, by key (`None` for all keys). Each has the ticket before which replies may be stale.
-    owed: BTreeMap<Option<Box<[u8]>>, u64>,
+    owed: Owed,
     owed_bytes: usize,
     /// The first ticket that was not in the output when the owed invalidations were last sent.
     repeated_at: u64,
@@ -164,140 +165,74 @@ impl Connection {
     }
 }
 
-impl Session {
-    /// Whether the client has CLIENT TRACKING on.
-    pub fn is_tracking(&self) -> bool {
-        self.connection.is_tracking()
-    }
-
-    /// Whether the session has something for [`Hub::track`](crate::hub::Hub::track).
-    #[inline]
-    pub fn has_tracked(&self) -> bool {
-        self.connection.cache.has_hub_updates
-    }
-
+impl Cache {
     /// Takes the keys that are about to be read. Returns `None` if there is nothing to report to the hub.
     pub(crate) fn take_tracked(&mut self) -> Option<ReadKeys> {
-        let Cache { tracking, has_hub_updates, .. } = &mut self.connection.cache;
+        let Self { tracking, has_hub_updates, .. } = self;
         take(has_hub_updates)
             .then(|| tracking.as_mut().map_or_else(ReadKeys::default, |tracking| take(&mut tracking.read)))
     }
 
     /// Records a key that the unanswered script with this ticket has reported, for the hub to take. With `None` the whole
     /// cache is invalidated after the reply.
-    pub(crate) fn record_script_read(&mut self, ticket: Ticket, read: Option<(Slot, &[u8])>) {
-        let Cache { tracking: Some(tracking), has_hub_updates, .. } = &mut self.connection.cache else {
+    pub(crate) fn record_script_read(
+        &mut self,
+        ticket: Ticket,
+        read: Option<(Slot, &[u8])>,
+        replies: &ReplyQueue,
+    ) {
+        let Self { tracking: Some(tracking), has_hub_updates, .. } = self else {
             return;
         };
         let end = &mut tracking.read_ends[read.map_or(0, |(_, key)| bucket(key))];
         *end = (ticket.0 + 1).max(*end);
-        let Some((slot, key)) = read else { return self.invalidate_later(None) };
+        let Some((slot, key)) = read else { return self.invalidate_later(None, replies) };
         tracking.read.push(slot, key);
         *has_hub_updates = true;
     }
 
-    pub(crate) fn tracking(&self) -> Option<&TrackingOptions> {
-        self.connection.cache.tracking.as_ref().map(|tracking| &tracking.options)
-    }
-
-    /// Whether the client tracks keys with NOLOOP: its own writes do not invalidate its cache.
     #[inline]
-    pub fn is_no_loop(&self) -> bool {
-        self.tracking().is_some_and(|options| options.is_no_loop)
+    pub(crate) fn options(&self) -> Option<&TrackingOptions> {
+        self.tracking.as_ref().map(|tracking| &tracking.options)
     }
 
-    pub(crate) fn cache_generation(&self) -> u64 {
-        self.connection.cache.generation
-    }
-
-    /// Invalidates keys in the client's cache, or all of it for `None`. Returns whether
-    /// [`Session::repeat_invalidations`] must be called later.
-    pub(crate) fn invalidate(&mut self, keys: Option<&[&[u8]]>) -> bool {
-        self.send_invalidation(keys);
-        match keys {
-            Some(keys) => keys.iter().for_each(|key| self.invalidate_later(Some(key))),
-            None => {
-                self.invalidate_later(None);
-                self.connection.cache.generation += 1;
-            }
-        }
-        self.connection.cache.tracking.as_ref().is_some_and(|tracking| !tracking.owed.is_empty())
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation
     }
 
     /// Schedules an invalidation of one key, or of all for `None`, to follow the reads in flight.
-    pub(crate) fn invalidate_later(&mut self, key: Option<&[u8]>) {
-        if let Some(tracking) = &mut self.connection.cache.tracking {
-            tracking.owe(key, self.replies.first_ticket().0);
+    pub(crate) fn invalidate_later(&mut self, key: Option<&[u8]>, replies: &ReplyQueue) {
+        if let Some(tracking) = &mut self.tracking {
+            tracking.owe(key, replies.first_ticket().0);
         }
     }
 
-    /// Repeats the owed invalidations if replies have reached the output since the last time. Returns whether any are
-    /// still owed.
-    pub(crate) fn repeat_invalidations(&mut self) -> bool {
-        let Some(tracking) = &mut self.connection.cache.tracking else { return false };
-        let first = self.replies.first_ticket().0;
-        if replace(&mut tracking.repeated_at, first) == first || tracking.owed.is_empty() {
-            return !tracking.owed.is_empty();
+    /// Records that keys, or all for `None`, have been invalidated. Returns whether any invalidations are owed.
+    pub(crate) fn note_invalidation(&mut self, keys: Option<&[&[u8]]>, replies: &ReplyQueue) -> bool {
+        match keys {
+            Some(keys) => keys.iter().for_each(|key| self.invalidate_later(Some(key), replies)),
+            None => {
+                self.invalidate_later(None, replies);
+                self.generation += 1;
+            }
         }
-        // Send all of them, but keep those whose reads are not all answered yet.
+        self.has_owed()
+    }
+
+    pub(crate) fn has_owed(&self) -> bool {
+        self.tracking.as_ref().is_some_and(|tracking| !tracking.owed.is_empty())
+    }
+
+    /// Returns all owed invalidations if replies have reached the output since the last time. Keeps those whose reads are not
+    /// all answered yet.
+    pub(crate) fn take_owed(&mut self, replies: &ReplyQueue) -> Option<Owed> {
+        let (tracking, first) = (self.tracking.as_mut()?, replies.first_ticket().0);
+        if replace(&mut tracking.repeated_at, first) == first || tracking.owed.is_empty() {
+            return None;
+        }
         let owed = tracking.owed.clone();
         tracking.owed.retain(|_, end| first < *end);
         tracking.owed_bytes = tracking.owed.keys().flatten().map(|key| key.len()).sum();
-        let has_more = !tracking.owed.is_empty();
-        self.send_invalidation(owed.keys().map(Option::as_deref).collect::<Option<Vec<_>>>().as_deref());
-        has_more
-    }
-
-    fn send_invalidation(&mut self, keys: Option<&[&[u8]]>) {
-        let Some(redirect) = self.tracking().map(|options| options.redirect) else { return };
-        let mut bytes = Vec::new();
-        if let Some(keys) = keys {
-            let out = &mut ReplyWriter::new(&mut bytes, Protocol::Resp2);
-            out.array(keys.len());
-            keys.iter().for_each(|key| out.bulk(key));
-        }
-        let is_resp3 = self.protocol() == Protocol::Resp3;
-        // Without REDIRECT, only RESP3 can carry an invalidation on the same connection.
-        if redirect == 0 {
-            if is_resp3 {
-                self.push_invalidation(&bytes);
-            }
-        } else if !self.connection.clients.all().redirect(redirect, &bytes) {
-            self.connection.record.is_redirect_broken.store(true, Relaxed);
-            if is_resp3 {
-                self.push(format!(">2\r\n$21\r\ntracking-redir-broken\r\n:{redirect}\r\n").as_bytes());
-            }
-        }
-    }
-
-    /// Sends the invalidations that other connections have redirected to this one.
-    pub(crate) fn push_redirected(&mut self) {
-        let redirected = self.connection.record.take_redirected();
-        let mut each = Reader::new(&redirected, "invalidations");
-        while let Ok(keys) = each.bytes() {
-            self.push_invalidation(keys);
-        }
-    }
-
-    /// Pushes an invalidation. `keys` is an encoded array, or empty to invalidate all keys.
-    fn push_invalidation(&mut self, keys: &[u8]) {
-        let (head, nil): (&[u8], &[u8]) = match self.protocol() {
-            Protocol::Resp3 => (b">2\r\n$10\r\ninvalidate\r\n", b"_\r\n"),
-            _ if self.is_subscriber() => {
-                (b"*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n", b"$-1\r\n")
-            }
-            _ => return,
-        };
-        // Hold it until after the EXEC that caused it, whose reply is about to be completed.
-        if let Some(Due::Finish(exec, ..)) = self.due
-            && self.replies.is_next(exec)
-        {
-            self.hold_pushes(exec);
-        }
-        // The names of keys need the user's rights. A flush of the cache does not, and must not wait.
-        if !keys.is_empty() {
-            self.hold_output_without_lease();
-        }
-        self.push(&[head, if keys.is_empty() { nil } else { keys }].concat());
+        Some(owed)
     }
 }

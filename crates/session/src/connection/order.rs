@@ -12,7 +12,9 @@ use crate::commands::client::override_setting;
 use crate::commands::pubsub;
 use crate::connection::{Connection, Outcome};
 use crate::dispatch::Dispatch;
-use crate::{Args, Mode, Session, Slots, multi};
+use crate::multi::state::Multi;
+use crate::replies::ReplyQueue;
+use crate::{Args, Mode, Slots, multi};
 use ringfort_resp::{Command, ReplyWriter, Scope};
 use ringfort_ring::{Slot, slot_of, unsharded_slot};
 
@@ -81,6 +83,11 @@ impl Order {
     pub(crate) fn end_run(&mut self) {
         self.run = None;
     }
+
+    /// Makes the next command wait for all that are unanswered.
+    pub(crate) fn note_split(&mut self) {
+        self.run = Some(CommandGroup::BeforeSplit);
+    }
 }
 
 impl Connection {
@@ -93,7 +100,7 @@ impl Connection {
         }
     }
 
-    /// Whether commands must pass [`Session::waits_for_order`]. The first command after a change to `key` must pass it
+    /// Whether commands must pass [`Self::waits_for_order`]. The first command after a change to `key` must pass it
     /// too, because that clears the recorded run.
     #[inline]
     pub(crate) fn checks_order(&self) -> bool {
@@ -112,93 +119,84 @@ impl Connection {
         let values = [("key", PipelineOrder::Key), ("connection", PipelineOrder::Connection)];
         override_setting(values, self.pipeline_order(), &mut self.order.chosen, args, out)
     }
-}
-
-impl Session {
-    /// Starts no further command until the unanswered ones are answered. After a split those take a detour to their
-    /// partition, on which a later command could overtake them.
-    pub fn await_unanswered(&mut self) {
-        if self.replies.unanswered() != 0 {
-            self.connection.order.run = Some(CommandGroup::BeforeSplit);
-        }
-    }
 
     /// Whether a command gets its order from a batch if it needs one, or is only queued by MULTI.
-    pub(crate) fn joins_batch(&self, dispatch: &Dispatch) -> bool {
-        self.mode == Mode::Proxy
+    pub(crate) fn joins_batch(&self, dispatch: &Dispatch, multi: &Multi) -> bool {
+        self.order.mode == Mode::Proxy
             && match dispatch {
-                Dispatch::Host(spec, _) => !spec.is_blocking || self.multi.is_open(),
+                Dispatch::Host(spec, _) => !spec.is_blocking || multi.is_open(),
                 // The connection's own commands in a transaction may publish, or change how earlier commands are sent.
                 Dispatch::Transaction(spec) => {
-                    spec.command != Command::Exec
-                        || self.multi.transaction().is_none_or(|multi| !multi.is_mixed)
+                    spec.command != Command::Exec || multi.transaction().is_none_or(|multi| !multi.is_mixed)
                 }
                 _ => false,
             }
     }
 
-    /// Whether the session may answer a command while earlier ones wait in a batch. Most commands of the connection could
-    /// change how those are sent.
-    pub(crate) fn is_harmless_in_batch(&self, dispatch: &Dispatch) -> bool {
-        dispatch.executes().is_none_or(|spec| {
-            matches!(spec.command, Command::Ping | Command::Echo | Command::Select)
-                || self.multi.is_open() && multi::is_queued(spec)
-        })
-    }
-
-    /// Whether the command at `start` must wait for the unanswered ones. If not, it is recorded as part of their run.
-    pub(crate) fn waits_for_order(&mut self, dispatch: &Dispatch, start: usize) -> bool {
-        if self.connection.order.run == Some(CommandGroup::BeforeSplit) && self.replies.unanswered() != 0 {
+    /// Whether a command must wait for the unanswered ones. If not, it is recorded as part of their run.
+    pub(crate) fn waits_for_order(
+        &mut self,
+        dispatch: &Dispatch,
+        args: Args<'_>,
+        multi: &Multi,
+        replies: &ReplyQueue,
+    ) -> bool {
+        if self.order.run == Some(CommandGroup::BeforeSplit) && replies.unanswered() != 0 {
             return true;
         }
-        if self.connection.pipeline_order() == PipelineOrder::Key {
-            self.connection.order.run = None;
+        if self.pipeline_order() == PipelineOrder::Key {
+            self.order.run = None;
             return false;
         }
-        let Some(next) = self.run_of(dispatch, start) else { return false };
-        let run = &mut self.connection.order.run;
-        if self.replies.unanswered() != 0 && !run.is_some_and(|run| run.admits(next)) {
+        let Some(next) = self.run_of(dispatch, args, multi) else { return false };
+        let run = &mut self.order.run;
+        if replies.unanswered() != 0 && !run.is_some_and(|run| run.admits(next)) {
             return true;
         }
         *run = Some(next);
         false
     }
 
-    /// The run that the command at `start` belongs to; `None` if it is only queued, or if the session answers it itself.
+    /// The run that a command belongs to; `None` if it is only queued, or if the session answers it itself.
     /// Subscriptions and WAIT have none either, because the hub starts them after all earlier commands in any case.
     #[expect(clippy::disallowed_methods, reason = "channels have no implied tags")]
-    fn run_of(&self, dispatch: &Dispatch, start: usize) -> Option<CommandGroup> {
-        let ordered = |slot| {
-            unsharded_slot(self.connection.database)
-                .map_or(OrderedSlot::Sharded(slot), OrderedSlot::Unsharded)
-        };
+    fn run_of(&self, dispatch: &Dispatch, args: Args<'_>, multi: &Multi) -> Option<CommandGroup> {
+        let ordered =
+            |slot| unsharded_slot(self.database).map_or(OrderedSlot::Sharded(slot), OrderedSlot::Unsharded);
         let of_slots = |slots, is_write| match slots {
             Slots::One(slot) if is_write => CommandGroup::Writes(ordered(slot)),
             Slots::One(slot) => CommandGroup::Reads(ordered(slot)),
             Slots::None | Slots::Many => CommandGroup::Alone,
         };
         let spec = dispatch.executes()?;
-        if let Some(multi) = self.multi.transaction() {
+        let is_watching = multi.is_watching();
+        if let Some(multi) = multi.transaction() {
             // Watched keys may be in other slots, and the connection's own commands may publish.
-            let is_alone = multi.is_mixed || self.multi.is_watching();
+            let is_alone = multi.is_mixed || is_watching;
             let run =
                 if is_alone { CommandGroup::Alone } else { of_slots(multi.slots(), multi.spec().is_write) };
             return (spec.command == Command::Exec).then_some(run);
         }
         match dispatch {
             // The SCAN of a sharded database reads many slots, starting with that of its cursor.
-            Dispatch::Host(..)
-                if spec.scope == Scope::Cursor && unsharded_slot(self.connection.database).is_none() =>
-            {
+            Dispatch::Host(..) if spec.scope == Scope::Cursor && unsharded_slot(self.database).is_none() => {
                 Some(CommandGroup::Alone)
             }
             Dispatch::Host(_, slots) => Some(of_slots(*slots, spec.is_write)),
             Dispatch::MetaRequest(..) => Some(CommandGroup::Alone),
             _ if spec.command == Command::SPublish => {
-                let channel = self.input.args(start, 0).get(1);
-                Some(CommandGroup::ShardPublications(slot_of(channel)))
+                Some(CommandGroup::ShardPublications(slot_of(args.get(1))))
             }
             _ => pubsub::is_publication(spec).then_some(CommandGroup::Publications),
         }
     }
+}
+
+/// Whether the session may answer a command while earlier ones wait in a batch. Most commands of the connection could
+/// change how those are sent.
+pub(crate) fn is_harmless_in_batch(dispatch: &Dispatch, multi: &Multi) -> bool {
+    dispatch.executes().is_none_or(|spec| {
+        matches!(spec.command, Command::Ping | Command::Echo | Command::Select)
+            || multi.is_open() && multi::is_queued(spec)
+    })
 }

@@ -9,10 +9,11 @@ use crate::commands::monitor;
 use crate::connection::Connection;
 use crate::multi::transaction::{Step, Transaction};
 use crate::session::Pending;
-use crate::{Args, Host, Session};
+use crate::{Args, Host, Ticket};
 use ringfort_resp::reply::{self, Item};
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_wire::monitored::{self, List};
+use std::collections::BTreeMap;
 
 /// What MONITOR shows in place of a client's address for the commands of a script.
 const SCRIPT_ADDRESS: &str = "lua";
@@ -60,33 +61,35 @@ impl Connection {
         self.show(lines.into_iter().chain(held.map(|(_, line)| line)));
         whole
     }
-}
 
-impl Session {
-    /// Shows the command at `start`, which is about to be executed and not queued.
+    /// Shows a command that is about to be executed and not queued.
     #[cold]
-    pub(crate) fn show_command(&mut self, spec: &CommandSpec, start: usize, host: &dyn Host) {
-        let args = self.input.args(start, self.database());
+    pub(crate) fn show_command(
+        &self,
+        spec: &CommandSpec,
+        args: Args<'_>,
+        multi: Option<&mut Transaction>,
+        host: &dyn Host,
+    ) {
         // A script's job holds its line.
-        if spec.command.is_script() || self.connection.is_tool_login(args, host) {
+        if spec.command.is_script() || self.is_tool_login(args, host) {
             return;
         }
-        let Some(line) = self.connection.monitor_line(spec, args) else { return };
-        match self.multi.transaction_mut().filter(|multi| spec.command == Command::Exec && !multi.is_aborted)
-        {
+        let Some(line) = self.monitor_line(spec, args) else { return };
+        match multi.filter(|multi| spec.command == Command::Exec && !multi.is_aborted) {
             Some(multi) if multi.has_monitored_scripts => multi.shown.push((multi.steps.len(), line)),
-            Some(multi) => self.connection.show(multi.shown.iter().map(|(_, line)| line).chain([&line])),
-            None => self.connection.show([line]),
+            Some(multi) => self.show(multi.shown.iter().map(|(_, line)| line).chain([&line])),
+            None => self.show([line]),
         }
     }
 
     /// Shows the lines that are still held when the session ends. Their commands run although nobody gets the reply.
-    pub(crate) fn show_held_lines(&self) {
-        for pending in self.pending.values() {
+    pub(crate) fn show_held_lines(&self, pending: &BTreeMap<Ticket, Pending>) {
+        for pending in pending.values() {
             match pending {
-                Pending::Script(job) if job.monitor_line.is_some() => self.connection.show(&job.monitor_line),
+                Pending::Script(job) if job.monitor_line.is_some() => self.show(&job.monitor_line),
                 Pending::Exec(multi) if multi.has_monitored_scripts => {
-                    self.connection.show(multi.shown.iter().map(|(_, line)| line));
+                    self.show(multi.shown.iter().map(|(_, line)| line));
                 }
                 _ => {}
             }

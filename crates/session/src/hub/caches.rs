@@ -109,15 +109,16 @@ impl Hub {
     /// Registers the keys that a session is about to read. The hub's [output](Hub::take_output) must reach each worker
     /// before those reads do.
     pub fn track(&mut self, client: u64, session: &mut Session) {
-        let Some(keys) = session.take_tracked() else { return };
-        let Some(is_broadcast) = session.tracking().map(|options| options.is_broadcast) else {
+        let Some(keys) = session.connection.cache.take_tracked() else { return };
+        let Some(is_broadcast) = session.connection.cache.options().map(|options| options.is_broadcast)
+        else {
             return self.stop_tracking(client);
         };
         for (slot, key) in keys.with_slots() {
             let (partition, hash) = (self.partition_of(slot), key_hash(key));
             let Some((link, leader_term)) = self.tracking_leader(partition) else {
                 // No leader would report a change of this key, so invalidate it right after its reply.
-                session.invalidate_later(Some(key));
+                session.connection.cache.invalidate_later(Some(key), &session.replies);
                 self.caches.owed.insert(client);
                 continue;
             };
@@ -133,7 +134,7 @@ impl Hub {
                 (partition, hash),
                 key,
                 client,
-                session.cache_generation(),
+                session.connection.cache.generation(),
                 self.shared.now_us(),
             ) {
                 self.links.send(link, &HubRequest::Track { partition, leader_term, hash });
@@ -153,11 +154,11 @@ impl Hub {
     ) {
         let sent_us = session.replies.asked(ticket).map_or(0, |asked| asked.at_us);
         for read in reports::reads(list) {
-            session.record_script_read(ticket, read);
+            session.connection.cache.record_script_read(ticket, read, &session.replies);
             if let Some((slot, key)) = read
                 && !self.caches.keys.was_tracked_before((self.partition_of(slot), key_hash(key)), sent_us)
             {
-                session.invalidate_later(Some(key));
+                session.connection.cache.invalidate_later(Some(key), &session.replies);
             }
             self.caches.owed.insert(client);
         }
@@ -418,7 +419,8 @@ impl Caches {
     fn invalidate(&mut self, readers: &[(u64, u64)], key: Option<&[u8]>, clients: &mut impl HubClients) {
         for &(client, generation) in readers {
             // A reader of an older generation has dropped the key already.
-            let session = clients.session(client).filter(|session| session.cache_generation() == generation);
+            let session =
+                clients.session(client).filter(|session| session.connection.cache.generation() == generation);
             if session.is_some_and(|session| session.invalidate(key.as_ref().map(core::slice::from_ref))) {
                 self.owed.insert(client);
             }

@@ -2,8 +2,12 @@
 //! ready.
 
 use crate::clients::DisconnectReason;
+use crate::session::Due;
 use crate::{Session, Ticket};
 use bytes::Bytes;
+use core::sync::atomic::Ordering::Relaxed;
+use ringfort_resp::{Protocol, ReplyWriter};
+use ringfort_wire::frame::Reader;
 use ringfort_wire::settings::OutputLimit;
 use std::collections::VecDeque;
 
@@ -169,5 +173,74 @@ impl Session {
     pub(crate) fn set_subscriptions(&mut self, counts: [usize; 3]) {
         self.connection.is_subscriber = counts != [0; 3];
         self.connection.record.set_subscriptions(counts);
+    }
+
+    /// Invalidates keys in the client's cache, or all of it for `None`. Returns whether
+    /// [`Session::repeat_invalidations`] must be called later.
+    pub(crate) fn invalidate(&mut self, keys: Option<&[&[u8]]>) -> bool {
+        self.send_invalidation(keys);
+        self.connection.cache.note_invalidation(keys, &self.replies)
+    }
+
+    /// Repeats the owed invalidations if replies have reached the output since the last time. Returns whether any are
+    /// still owed.
+    pub(crate) fn repeat_invalidations(&mut self) -> bool {
+        if let Some(owed) = self.connection.cache.take_owed(&self.replies) {
+            self.send_invalidation(owed.keys().map(Option::as_deref).collect::<Option<Vec<_>>>().as_deref());
+        }
+        self.connection.cache.has_owed()
+    }
+
+    fn send_invalidation(&mut self, keys: Option<&[&[u8]]>) {
+        let Some(redirect) = self.connection.cache.options().map(|options| options.redirect) else { return };
+        let mut bytes = Vec::new();
+        if let Some(keys) = keys {
+            let out = &mut ReplyWriter::new(&mut bytes, Protocol::Resp2);
+            out.array(keys.len());
+            keys.iter().for_each(|key| out.bulk(key));
+        }
+        let is_resp3 = self.protocol() == Protocol::Resp3;
+        // Without REDIRECT, only RESP3 can carry an invalidation on the same connection.
+        if redirect == 0 {
+            if is_resp3 {
+                self.push_invalidation(&bytes);
+            }
+        } else if !self.connection.clients.all().redirect(redirect, &bytes) {
+            self.connection.record.is_redirect_broken.store(true, Relaxed);
+            if is_resp3 {
+                self.push(format!(">2\r\n$21\r\ntracking-redir-broken\r\n:{redirect}\r\n").as_bytes());
+            }
+        }
+    }
+
+    /// Sends the invalidations that other connections have redirected to this one.
+    pub(crate) fn push_redirected(&mut self) {
+        let redirected = self.connection.record.take_redirected();
+        let mut each = Reader::new(&redirected, "invalidations");
+        while let Ok(keys) = each.bytes() {
+            self.push_invalidation(keys);
+        }
+    }
+
+    /// Pushes an invalidation. `keys` is an encoded array, or empty to invalidate all keys.
+    fn push_invalidation(&mut self, keys: &[u8]) {
+        let (head, nil): (&[u8], &[u8]) = match self.protocol() {
+            Protocol::Resp3 => (b">2\r\n$10\r\ninvalidate\r\n", b"_\r\n"),
+            _ if self.is_subscriber() => {
+                (b"*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n", b"$-1\r\n")
+            }
+            _ => return,
+        };
+        // Hold it until after the EXEC that caused it, whose reply is about to be completed.
+        if let Some(Due::Finish(exec, ..)) = self.due
+            && self.replies.is_next(exec)
+        {
+            self.hold_pushes(exec);
+        }
+        // The names of keys need the user's rights. A flush of the cache does not, and must not wait.
+        if !keys.is_empty() {
+            self.hold_output_without_lease();
+        }
+        self.push(&[head, if keys.is_empty() { nil } else { keys }].concat());
     }
 }

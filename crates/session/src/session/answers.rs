@@ -58,7 +58,7 @@ impl Session {
         let reworded;
         let mut reply = reply;
         if let Some(error) = error {
-            if let Some(ask) = self.ask_in_place_of(ticket, &reply.bytes()) {
+            if let Some(ask) = self.connection.ask_in_place_of(&self.replies, ticket, &reply.bytes()) {
                 return self.answer(ticket, &ask);
             }
             self.record_limit(ticket, error);
@@ -175,7 +175,7 @@ impl Session {
         let (whole, args) = self.input.command(start, 0);
         let asked = self.connection.record_command(spec, whole, args, &mut self.recent_args);
         self.replies.check_set_options(spec, args);
-        let ask_slot = self.ask_slot(spec, args);
+        let ask_slot = self.connection.ask_slot(self.mode, spec, args);
         let ticket = self.replies.expect_one(CommandInfo { is_silent: self.is_silent, ask_slot, ..asked });
         if self.divided.is_some() {
             self.await_piece(ticket);

@@ -1,8 +1,10 @@
 //! Decodes a session's input, and hands each command to the part of the system that answers it.
 
+use super::flush::TimedFlush;
 use super::{Due, Handed, Host, Mode, Next, Pending, Session};
 use crate::commands::memory::MemoryStats;
 use crate::commands::{acl, auth, function, info, pubsub, tracking};
+use crate::connection::order::is_harmless_in_batch;
 use crate::dispatch::distributed::needs_order;
 use crate::dispatch::{CROSSSLOT, Dispatch, classify};
 use crate::divided::fits_a_request;
@@ -257,19 +259,19 @@ impl Session {
         let needs_order = !self.multi.is_open() && needs_order(&dispatch, args, host);
         let is_behind_publisher =
             self.publishers.holds_back(&dispatch, self.multi.transaction(), &self.replies);
-        let must_wait = if self.joins_batch(&dispatch) {
+        let must_wait = if self.connection.joins_batch(&dispatch, &self.multi) {
             self.connection.order.end_run();
             // The reply to a piece is consumed at once, and so could not be taken back.
             self.divided.is_some() && self.replies.unanswered() != 0 || is_behind_publisher
         } else {
-            let is_behind_batch = !self.batch.is_empty() && !self.is_harmless_in_batch(&dispatch);
+            let is_behind_batch = !self.batch.is_empty() && !is_harmless_in_batch(&dispatch, &self.multi);
             self.replies.unanswered() != 0
                 && (is_behind_batch
                     || changes_replicas
                     || needs_order
                     || matches!(dispatch, Dispatch::Server(_)))
                 || is_behind_publisher
-                || self.waits_for_order(&dispatch, start)
+                || self.connection.waits_for_order(&dispatch, args, &self.multi, &self.replies)
         };
         if must_wait {
             // Rewind before any side effect, and decode the command again when the earlier ones are answered.
@@ -292,11 +294,13 @@ impl Session {
                 }
                 self.connection.asked(spec);
                 if FlushTime::is_carried_by(spec.command as u16) {
-                    self.time_flush(spec, start);
+                    let (_, args) = self.input.command(start, database);
+                    self.flush = TimedFlush::new(spec, args, self.mode, &self.connection);
                 }
                 // Monitors see queued commands at EXEC, just before the EXEC itself.
                 if self.connection.clients.all().is_monitored() && queued.is_none() {
-                    self.show_command(spec, start, host);
+                    let args = self.input.args(start, database);
+                    self.connection.show_command(spec, args, self.multi.transaction_mut(), host);
                 }
             }
             self.is_silent = self.connection.take_silence();

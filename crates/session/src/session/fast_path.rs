@@ -297,7 +297,7 @@ impl Session {
         let whole = &self.input.bytes()[start..fast.end];
         let asked = self.connection.record_command(fast.spec, whole, args, &mut self.recent_args);
         self.replies.check_set_options(fast.spec, args);
-        let ask_slot = self.ask_slot(fast.spec, args);
+        let ask_slot = self.connection.ask_slot(self.mode, fast.spec, args);
         let ticket = self.replies.expect_one(CommandInfo { ask_slot, ..asked });
         self.client_command(ticket, fast.spec, fast.slots, args)
     }

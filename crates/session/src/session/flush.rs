@@ -1,8 +1,9 @@
 //! Gives a flush the [time](FlushTime) by which `ringfort backup --until` finds it in the logs.
 
 use crate::client_command::Trailer;
+use crate::connection::Connection;
 use crate::dispatch::slots_of;
-use crate::{Args, Mode, Session, Slots};
+use crate::{Args, Mode, Slots};
 use ringfort_resp::CommandSpec;
 use ringfort_wire::request::{put_rights, rights_at_end};
 use ringfort_wire::{FlushReach, FlushTime};
@@ -15,6 +16,25 @@ const FLUSH_BYTES_MAX: usize = 1024;
 pub(crate) struct TimedFlush(Box<[u8]>);
 
 impl TimedFlush {
+    /// Gives a flush the present time. The buffer of `args` must end with the command.
+    #[cold]
+    pub(super) fn new(spec: &CommandSpec, args: Args<'_>, mode: Mode, connection: &Connection) -> Self {
+        let mut bytes = Vec::new();
+        if args.buf.len() <= FLUSH_BYTES_MAX {
+            let reach = match slots_of(spec, args, &connection.tags) {
+                Slots::One(_) => FlushReach::One,
+                _ if mode == Mode::Node => FlushReach::Port,
+                _ => FlushReach::All,
+            };
+            bytes.extend_from_slice(args.buf);
+            put_rights(
+                &mut bytes,
+                &FlushTime { sent_ms: connection.clients.wall_us() / 1000, reach }.encode(),
+            );
+        }
+        Self(bytes.into())
+    }
+
     /// The time that the last flush carries, ms since 1970.
     pub(super) fn sent_ms(&self) -> Option<u64> {
         rights_at_end(&self.0).first_chunk().copied().map(u64::from_le_bytes)
@@ -26,27 +46,5 @@ impl TimedFlush {
             true => Args { buf: &self.0, trailer: Trailer::FlushTime, ..args },
             false => args,
         }
-    }
-}
-
-impl Session {
-    /// Records the present time for the flush just decoded, which starts at `start`.
-    #[cold]
-    pub(super) fn time_flush(&mut self, spec: &CommandSpec, start: usize) {
-        let (_, args) = self.input.command(start, self.database());
-        let mut bytes = Vec::new();
-        if args.buf.len() <= FLUSH_BYTES_MAX {
-            let reach = match slots_of(spec, args, &self.connection.tags) {
-                Slots::One(_) => FlushReach::One,
-                _ if self.mode == Mode::Node => FlushReach::Port,
-                _ => FlushReach::All,
-            };
-            bytes.extend_from_slice(args.buf);
-            put_rights(
-                &mut bytes,
-                &FlushTime { sent_ms: self.connection.clients.wall_us() / 1000, reach }.encode(),
-            );
-        }
-        self.flush = TimedFlush(bytes.into());
     }
 }

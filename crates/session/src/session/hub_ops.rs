@@ -234,7 +234,7 @@ impl Session {
             None => Err(NO_MAP.to_owned()),
             Some(_) => self.connection.tracking_options(self.input.args(start, 0)),
         };
-        match options.and_then(|options| options.check(self.tracking()).map(|()| options)) {
+        match options.and_then(|options| options.check(self.connection.cache.options()).map(|()| options)) {
             Ok(options) => {
                 let ticket = self.expect(spec, start);
                 self.add_hub_op(ticket, HubOp::Track(options));

@@ -83,5 +83,7 @@ fn the_keys_of_a_distributed_read_are_tracked() {
     session.connection.start_tracking(Default::default());
     session.push_input(b"SUNION a b\r\n");
     assert!(session.next(&proxy()).is_some());
-    assert!(session.take_tracked().unwrap().with_slots().map(|(_, key)| key).eq([b"a", b"b"]));
+    assert!(
+        session.connection.cache.take_tracked().unwrap().with_slots().map(|(_, key)| key).eq([b"a", b"b"])
+    );
 }

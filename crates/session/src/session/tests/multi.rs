@@ -190,6 +190,6 @@ fn the_keys_of_a_read_over_two_slots_are_tracked() {
     session.connection.start_tracking(Default::default());
     session.push_input(format!("MULTI\r\nSUNION {x} {y}\r\nEXEC\r\n").as_bytes());
     assert!(session.next(&host).is_some());
-    let keys = session.take_tracked().unwrap();
+    let keys = session.connection.cache.take_tracked().unwrap();
     assert!(keys.with_slots().map(|(_, key)| key).eq([x.as_bytes(), y.as_bytes()]));
 }

@@ -5,43 +5,46 @@
 //!
 //! Under `sharded = false` all slots have one leader, so the answer stays MOVED, but names the slot of the client.
 
-use super::{Mode, Session};
-use crate::{Args, Ticket};
+use super::Connection;
+use crate::replies::ReplyQueue;
+use crate::{Args, Mode, Ticket};
 use ringfort_resp::{Command, CommandSpec, Scope, parse_moved};
 use ringfort_ring::{ImpliedTags, Slot};
 
-impl Session {
-    /// Whether the client has been shown the cluster's slots since the last call.
-    #[inline]
-    pub fn take_slots_shown(&mut self) -> bool {
-        core::mem::take(&mut self.connection.has_shown_slots)
-    }
-
+impl Connection {
     /// The slot that a client of a node's own port has computed for `key`, if the key has an implied tag.
     #[inline(always)]
-    pub(crate) fn ask_slot_of_key(&self, key: &[u8]) -> Option<Slot> {
-        let is_implied = self.mode == Mode::Node && self.connection.tags.implied_slot(key).is_some();
+    pub(crate) fn ask_slot_of_key(&self, mode: Mode, key: &[u8]) -> Option<Slot> {
+        let is_implied = mode == Mode::Node && self.tags.implied_slot(key).is_some();
         is_implied.then(|| ImpliedTags::NONE.slot_of(key))
     }
 
-    /// Like [`Session::ask_slot_of_key`], for the first key of a command whose arity is right.
+    /// Like [`Self::ask_slot_of_key`], for the first key of a command whose arity is right.
     #[inline(always)]
-    pub(crate) fn ask_slot(&self, spec: &CommandSpec, args: Args<'_>) -> Option<Slot> {
-        if self.mode != Mode::Node || self.connection.tags.is_empty() {
+    pub(crate) fn ask_slot(&self, mode: Mode, spec: &CommandSpec, args: Args<'_>) -> Option<Slot> {
+        if mode != Mode::Node || self.tags.is_empty() {
             return None;
         }
-        self.ask_slot_of_key(match spec.command {
-            Command::Get | Command::Set => args.get(1),
-            _ => first_key(spec, args)?,
-        })
+        self.ask_slot_of_key(
+            mode,
+            match spec.command {
+                Command::Get | Command::Set => args.get(1),
+                _ => first_key(spec, args)?,
+            },
+        )
     }
 
     /// The error that replaces `reply`; `None` unless that is MOVED, for a command with an implied tag.
     #[cold]
-    pub(crate) fn ask_in_place_of(&self, ticket: Ticket, reply: &[u8]) -> Option<Vec<u8>> {
-        let Slot(slot) = self.replies.asked(ticket)?.ask_slot?;
+    pub(crate) fn ask_in_place_of(
+        &self,
+        replies: &ReplyQueue,
+        ticket: Ticket,
+        reply: &[u8],
+    ) -> Option<Vec<u8>> {
+        let Slot(slot) = replies.asked(ticket)?.ask_slot?;
         let (_, address) = parse_moved(str::from_utf8(reply.strip_prefix(b"-")?).ok()?.trim_end())?;
-        let word = if self.connection.tags.is_sharded() { "ASK" } else { "MOVED" };
+        let word = if self.tags.is_sharded() { "ASK" } else { "MOVED" };
         // The replacement comes here too, and must not be replaced again.
         Some(format!("-{word} {slot} {address}\r\n").into_bytes()).filter(|replacement| replacement != reply)
     }
