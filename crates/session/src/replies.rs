@@ -5,7 +5,6 @@
 //! replies to come, so that a session stops decoding before they can pile up.
 
 mod output;
-pub(crate) mod pushes;
 pub(crate) mod recent_args;
 
 use crate::{Args, Ticket};

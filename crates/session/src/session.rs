@@ -10,8 +10,16 @@
 //!  socket <--sent------- output <---------------- replies in request order <-------+
 //! ```
 //!
-//! This file holds the state, the buffers and their limits. [`decode`] turns input into commands, and [`answers`] files
-//! their replies.
+//! [`decode`] turns input into commands, [`answers`] files their replies, and [`closing`] decides when the session ends. They
+//! coordinate these parts, whose fields only their own modules see:
+//!
+//! - [`input`]: the received bytes and their decoder.
+//! - [`next_command`], [`awaited`]: why decoding waits, for an event or for a reply.
+//! - [`ReplyQueue`]: the unanswered commands, and the replies in request order.
+//! - [`Batch`]: the commands that wait for their step. [`Multi`]: the open transaction and the watched keys.
+//! - [`hub_ops`], [`pushes`]: the commands for the hub, and the messages that are held back.
+//! - [`memory`]: the session's share of the memory of all clients.
+//! - [`ending`]: how far the connection has come to its end.
 
 mod answers;
 pub(crate) mod audit;
@@ -28,6 +36,7 @@ pub(crate) mod lease;
 pub(crate) mod memory;
 mod next_command;
 pub(crate) mod pending_reads;
+mod pushes;
 pub(crate) mod resends;
 mod signals;
 mod size_limits;
@@ -48,7 +57,7 @@ use crate::multi::state::Multi;
 use crate::multi::transaction::{TRANSACTION_BYTES_MAX, Transaction};
 use crate::replies::recent_args::RecentArgs;
 
-use crate::replies::{ReplyQueue, pushes};
+use crate::replies::ReplyQueue;
 use crate::{Slots, Ticket};
 use ringfort_resp::{CommandSpec, Protocol};
 use ringfort_wire::MetaChange;
@@ -83,7 +92,7 @@ pub enum Mode {
 
 /// How recently a session has used its buffers; see [`Session::free_buffers`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Buffers {
+enum Buffers {
     /// Input has arrived since the last check.
     Used,
     /// No input has arrived since the last check. If none arrives before the next one, the buffers are freed.
@@ -178,40 +187,40 @@ pub struct Session {
     pub(crate) mode: Mode,
     pub(crate) connection: Connection,
     pub(crate) input: input::Input,
-    flow: unread::Flow,
+    pub(crate) next_command: next_command::NextCommand,
+    /// Whether the reply of the command decoded last is dropped (CLIENT REPLY).
+    pub(crate) is_silent: bool,
+    pub(crate) flush: flush::TimedFlush,
+    pub(crate) replies: ReplyQueue,
+    recent_args: RecentArgs,
+    pub(crate) pending: BTreeMap<Ticket, Pending>,
+    pub(crate) awaited: awaited::Awaited,
+    pub(crate) due: Option<Due>,
     /// A change for the meta group that the caller has not taken yet.
     meta_request: Option<(Ticket, MetaChange)>,
     pub(crate) cluster_query: Option<Box<AwaitedQuery>>,
+    /// Most unanswered commands.
+    pipeline_max: usize,
+    pipeline: resends::Pipeline,
+    pub(crate) batch: Batch,
+    /// Nothing is decoded while this has a command.
+    pub(crate) cross_slot: script::crossing::CrossSlotScripts,
+    pub(crate) publishers: Publishers,
+    pub(crate) multi: Multi,
+    /// The command whose pieces are being executed. One of them is unanswered, or is the next command in `input`.
+    pub(crate) divided: Option<Box<Divided>>,
     pub(crate) hub_ops: hub_ops::HubOps,
-    pub(crate) pushes: pushes::Pushes,
-    /// Whether the reply of the command decoded last is dropped (CLIENT REPLY).
-    pub(crate) is_silent: bool,
+    pushes: pushes::Pushes,
     /// Whether the output waits for the access lease, because it has a message that the user may have lost the right to.
     is_output_held: bool,
     /// See [`Session::is_bulk`].
     is_bulk: bool,
-    /// Most unanswered commands.
-    pipeline_max: usize,
-    pub(crate) buffers: Buffers,
-    pub(crate) next_command: next_command::NextCommand,
-    pub(crate) ending: ending::Ending,
-    pub(crate) awaited: awaited::Awaited,
     pub(crate) memory: memory::Memory,
-    pub(crate) multi: Multi,
-    pub(crate) replies: ReplyQueue,
-    pub(crate) recent_args: RecentArgs,
-    pub(crate) pending: BTreeMap<Ticket, Pending>,
-    pub(crate) due: Option<Due>,
-    /// Nothing is decoded while this has a command.
-    pub(crate) cross_slot: script::crossing::CrossSlotScripts,
-    pub(crate) publishers: Publishers,
-    pub(crate) batch: Batch,
-    pipeline: resends::Pipeline,
-    /// The command whose pieces are being executed. One of them is unanswered, or is the next command in `input`.
-    pub(crate) divided: Option<Box<Divided>>,
-    pub(crate) flush: flush::TimedFlush,
     /// Bytes held by unanswered transactions and hub operations.
     pub(crate) executing_bytes: usize,
+    buffers: Buffers,
+    flow: unread::Flow,
+    pub(crate) ending: ending::Ending,
 }
 
 impl Session {
@@ -222,32 +231,32 @@ impl Session {
             mode,
             connection: Connection::new(mode, permit, address, clients),
             input: input::Input::new(),
-            flow: unread::Flow::Moving,
-            meta_request: None,
-            cluster_query: None,
-            hub_ops: Default::default(),
-            pushes: Default::default(),
-            is_silent: false,
-            is_output_held: false,
-            is_bulk: false,
-            pipeline_max: PIPELINE_MAX,
-            buffers: Buffers::Freed,
             next_command: Default::default(),
-            ending: Default::default(),
-            awaited: Default::default(),
-            memory: Default::default(),
-            multi: Multi::default(),
+            is_silent: false,
+            flush: Default::default(),
             replies,
             recent_args: RecentArgs::default(),
             pending: BTreeMap::new(),
+            awaited: Default::default(),
             due: None,
+            meta_request: None,
+            cluster_query: None,
+            pipeline_max: PIPELINE_MAX,
+            pipeline: Default::default(),
+            batch: Batch::default(),
             cross_slot: Default::default(),
             publishers: Publishers::default(),
-            batch: Batch::default(),
-            pipeline: Default::default(),
+            multi: Multi::default(),
             divided: None,
-            flush: Default::default(),
+            hub_ops: Default::default(),
+            pushes: Default::default(),
+            is_output_held: false,
+            is_bulk: false,
+            memory: Default::default(),
             executing_bytes: 0,
+            buffers: Buffers::Freed,
+            flow: unread::Flow::Moving,
+            ending: Default::default(),
         }
     }
 

@@ -35,7 +35,6 @@ impl Session {
         if is_for_status(spec, args) || is_lost && is_diagnostic(spec, args) {
             return ControlFlow::Continue(None);
         }
-
         let wait_us = match self.mode {
             Mode::Proxy if pubsub::is_subscribe(spec) => pubsub::SUBSCRIBE_WAIT_US,
             // The client may find another node. But closing at once would use up the few reconnections of redis-py.

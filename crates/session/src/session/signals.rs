@@ -6,7 +6,8 @@ use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::Command;
 
 impl Session {
-    /// Sets the key under which the host stores this session. [`WorkerClients::take_signalled`] returns such keys.
+    /// Sets the key under which the host stores this session. The host gets such keys from
+    /// [`take_signalled`](crate::clients::WorkerClients::take_signalled).
     pub fn set_key(&mut self, key: u64) {
         self.connection.set_key(key);
         // A signal sent before the key was set could not name this session.

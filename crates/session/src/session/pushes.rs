@@ -1,8 +1,8 @@
 //! Pushes: messages that a client receives without a request. They go between two replies, ahead of any that are not
 //! ready.
 
+use super::{Buffers, Due};
 use crate::clients::DisconnectReason;
-use crate::session::Due;
 use crate::{Session, Ticket};
 use bytes::Bytes;
 use core::sync::atomic::Ordering::Relaxed;
@@ -62,7 +62,7 @@ impl Session {
     /// Whether `bytes` more may be pushed. Disconnects a client that has fallen too far behind.
     #[inline]
     pub(crate) fn takes_push(&mut self, bytes: usize) -> bool {
-        self.buffers = crate::session::Buffers::Used;
+        self.buffers = Buffers::Used;
         self.disconnect_if_slow(bytes);
         if !self.connection.clients.has_lease() && self.has_pubsub_limit() {
             self.hold_output_without_lease();
