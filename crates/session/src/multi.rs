@@ -71,6 +71,7 @@ impl Session {
     }
 
     /// Whether the client watches a key.
+    #[inline]
     pub fn is_watching(&self) -> bool {
         self.multi.is_watching()
     }

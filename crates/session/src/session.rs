@@ -370,6 +370,7 @@ impl Session {
     }
 
     /// The size of the input buffer's content, which may begin with commands that are decoded already.
+    #[inline]
     pub fn input_bytes(&self) -> usize {
         self.input.bytes().len()
     }

@@ -38,6 +38,7 @@ impl Session {
 
     /// Whether the next command is waiting for the end of CLIENT PAUSE, or for the next turn. Call [`Session::resume`] in
     /// the first later turn without a pause.
+    #[inline]
     pub fn is_paused(&self) -> bool {
         self.next_command.awaits_resume()
     }

@@ -278,6 +278,7 @@ impl Session {
     }
 
     /// Whether a blocking command is unanswered.
+    #[inline]
     pub fn is_blocked(&self) -> bool {
         self.awaited.is_blocked()
     }

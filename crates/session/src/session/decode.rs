@@ -91,12 +91,15 @@ impl Session {
                 self.exec_command(ticket).or_else(|| self.job_command(ticket))
             }
             Handed::Entry { index, wants_version } => self.entry_command(index, wants_version),
-            Handed::Joined(ticket) => {
-                let Pending::Joined(joined) = self.pending.get(&ticket)? else { return None };
-                let (spec, slots, args) = self.batch.joined_command(joined);
-                Some(self.client_command(ticket, spec, slots, args))
-            }
+            Handed::Joined(ticket) => self.joined_command(ticket),
         }
+    }
+
+    /// Builds the host's command for the entries of the batch that are joined under this ticket.
+    fn joined_command(&self, ticket: Ticket) -> Option<ClientCommand<'_>> {
+        let Pending::Joined(joined) = self.pending.get(&ticket)? else { return None };
+        let (spec, slots, args) = self.batch.joined_command(joined);
+        Some(self.client_command(ticket, spec, slots, args))
     }
 
     #[inline]
