@@ -10,6 +10,7 @@
 //! - The commands that the host has are one step, and all commands before that step are answered.
 //! - No command of the hub or the meta group stands between two entries, or behind one.
 
+mod answers;
 pub(crate) mod gap;
 mod reads;
 mod unchanged;
@@ -20,12 +21,15 @@ pub use reads::Freshness;
 pub(crate) use writes::Joined;
 
 use crate::multi::queued::decode_command;
+use crate::replies::ReplyQueue;
 use crate::session::{Handed, Pending};
 use crate::{Args, ClientCommand, Host, OUTPUT_PAUSE_BYTES, Session, Slots, Ticket};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec, Scope};
 use ringfort_ring::unsharded_slot;
 use ringfort_wire::transaction::put_command;
+use std::collections::BTreeMap;
+use writes::has_few_writes_ahead;
 
 /// Bytes of commands at which a batch ends. A session reads that much ahead while it waits for one.
 pub(crate) const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -168,6 +172,42 @@ impl Batch {
     fn position(&self, ticket: Ticket) -> Option<usize> {
         self.entries.binary_search_by_key(&ticket, |entry| entry.ticket).ok()
     }
+
+    /// Whether an entry waits, and the host has answered all that it was given.
+    #[inline]
+    pub(crate) fn is_between_steps(&self, replies: &ReplyQueue) -> bool {
+        let next = self.entries.get(self.sent);
+        next.is_some_and(|next| next.ticket <= replies.first_ticket()) && self.reads.is_settled()
+    }
+
+    /// Forgets the last batch if all commands are answered.
+    #[inline]
+    pub(crate) fn end_if_answered(&mut self, replies: &ReplyQueue) {
+        if replies.unanswered() == 0 {
+            self.is_closed = false;
+            self.is_needed = false;
+            if !self.is_empty() {
+                self.clear();
+            }
+        }
+    }
+
+    /// Prepares one entry for the host.
+    fn single(&mut self, index: usize, pending: &BTreeMap<Ticket, Pending>) -> Handed {
+        let Self { entries, bytes, args, .. } = self;
+        let entry = &entries[index];
+        if !pending.is_empty()
+            && matches!(pending.get(&entry.ticket), Some(Pending::Exec(_) | Pending::Script(_)))
+        {
+            return Handed::Pending(entry.ticket);
+        }
+        decode_command(entry.encoded(bytes), args);
+        if entry.is_tried() {
+            args.truncate(2);
+            args.push(0..entry.encoded(bytes).len());
+        }
+        Handed::Entry { index, wants_version: false }
+    }
 }
 
 impl Session {
@@ -180,40 +220,24 @@ impl Session {
     /// Whether more replies of the present pipeline will follow without further input, so that sending the output can wait.
     #[inline]
     pub fn continues_pipeline(&self) -> bool {
-        let has_input = !self.is_starved && self.start < self.input.len();
+        let has_input = self.input.may_have_command();
         self.is_ordered()
             && (self.replies.unanswered() != 0 || has_input && self.has_room())
-            && !(self.is_blocked() || self.is_closing || self.is_disconnected || self.is_input_ended)
+            && !self.is_blocked()
+            && self.ending.expects_input()
     }
 
     /// Whether the host can get another command of the batch.
     #[inline]
     pub(crate) fn has_step(&self) -> bool {
-        self.batch.continues_run() || self.is_between_steps() && !self.has_unread_replies()
-    }
-
-    /// Whether an entry waits, and the host has answered all that it was given.
-    #[inline]
-    pub(crate) fn is_between_steps(&self) -> bool {
-        let next = self.batch.entries.get(self.batch.sent);
-        next.is_some_and(|next| next.ticket <= self.replies.first_ticket()) && self.batch.reads.is_settled()
+        self.batch.continues_run() || self.batch.is_between_steps(&self.replies) && !self.has_unread_replies()
     }
 
     /// Whether the client must read before the next step. The reply to an EXEC can neither wait nor be discarded.
     fn has_unread_replies(&self) -> bool {
-        self.replies.output_bytes() >= OUTPUT_PAUSE_BYTES && !self.executes_ahead() && !self.is_closing
-    }
-
-    /// Forgets the last batch if all commands are answered.
-    #[inline]
-    pub(crate) fn end_batch(&mut self) {
-        if self.replies.unanswered() == 0 {
-            self.batch.is_closed = false;
-            self.batch.is_needed = false;
-            if !self.batch.is_empty() {
-                self.batch.clear();
-            }
-        }
+        self.replies.output_bytes() >= OUTPUT_PAUSE_BYTES
+            && !self.executes_ahead()
+            && !self.ending.is_closing()
     }
 
     /// Returns the next command that the host of a proxy's session may have.
@@ -225,7 +249,7 @@ impl Session {
             {
                 return Some(step);
             }
-            self.end_batch();
+            self.batch.end_if_answered(&self.replies);
             while let Some(handed) = self.next_decoded(host) {
                 if let Some(handed) = self.admit(handed, host) {
                     return Some(handed);
@@ -249,13 +273,13 @@ impl Session {
             return Some(handed);
         }
         let is_first = self.replies.is_next(ticket);
-        let is_last = self.start == self.input.len();
+        let is_last = self.input.is_all_decoded();
         if is_first
             && is_last
             && matches!(handed, Handed::Input { spec, slots: Slots::One(_), .. } if !self.batch.credit.allows(spec))
         {
             self.batch.is_closed = true;
-            self.is_starved = true;
+            self.input.pass_rest();
             return Some(handed);
         }
         self.admit_among_others(handed, is_first, is_last, host)
@@ -278,7 +302,9 @@ impl Session {
                 Kind::Alone => true,
                 Kind::Write if writes::may_be_split_later(spec, slots, host) => false,
                 Kind::Write | Kind::Exec(_) => {
-                    is_last || matches!(slots, Slots::One(slot) if self.has_few_writes_ahead(slot))
+                    let has_few_ahead =
+                        |slot| has_few_writes_ahead(slot, self.input.undecoded(), &self.connection);
+                    is_last || matches!(slots, Slots::One(slot) if has_few_ahead(slot))
                 }
             };
         match (kind, handed) {
@@ -304,8 +330,8 @@ impl Session {
         let is_next = batch.sent == batch.entries.len();
         batch.entries.push(entry);
         (is_next && batch.continues_run()).then(|| {
-            let handed = if spec.is_write { self.single(self.batch.sent) } else { handed };
-            self.send_read(handed)
+            let handed = if spec.is_write { batch.single(batch.sent, &self.pending) } else { handed };
+            batch.send_read(handed)
         })
     }
 
@@ -331,7 +357,7 @@ impl Session {
             _ => !spec.is_write && (slots != Slots::Many || spec.can_split(args.len(), |i| args.get(i))),
         };
         // A reply to an awaited command is worked on before anything else may follow. A leader accepts only a plain write.
-        let is_special = self.awaited.is_some() || args.is_acceptable || args.wants_report;
+        let is_special = self.awaited.ticket().is_some() || args.is_acceptable || args.wants_report;
         match self.pending.get(&ticket) {
             _ if slots == Slots::None => Kind::Alone,
             _ if is_read => Kind::Read,
@@ -352,7 +378,7 @@ impl Session {
             }
             Some(Pending::Exec(multi)) => Kind::Exec(multi.steps.len()),
             None if args.body_bytes() <= unchanged::BYTES_MAX
-                && self.tries_as_read(spec, args.len(), slots, host) =>
+                && self.batch.tries_as_read(spec, args.len(), slots, &self.connection, host) =>
             {
                 Kind::Read
             }
@@ -382,33 +408,18 @@ impl Session {
             }
         }
         if batch.continues_run() {
-            let handed = self.single(index);
-            return Some(self.send_read(handed));
+            let handed = batch.single(index, &self.pending);
+            return Some(batch.send_read(handed));
         }
-        self.join_writes(host).or_else(|| {
-            self.batch.sent += 1;
-            Some(self.single(index))
+        let is_limited = self.memory.is_limited();
+        let joined = batch.join_writes(&self.replies, &mut self.pending, is_limited, &self.connection, host);
+        joined.or_else(|| {
+            batch.sent += 1;
+            Some(batch.single(index, &self.pending))
         })
     }
 
-    /// Prepares one entry for the host.
-    fn single(&mut self, index: usize) -> Handed {
-        let Batch { entries, bytes, args, .. } = &mut self.batch;
-        let entry = &entries[index];
-        if !self.pending.is_empty()
-            && matches!(self.pending.get(&entry.ticket), Some(Pending::Exec(_) | Pending::Script(_)))
-        {
-            return Handed::Pending(entry.ticket);
-        }
-        decode_command(entry.encoded(bytes), args);
-        if entry.is_tried() {
-            args.truncate(2);
-            args.push(0..entry.encoded(bytes).len());
-        }
-        Handed::Entry { index, wants_version: false }
-    }
-
-    /// Builds the host's command for the entry that [`Self::single`] has prepared.
+    /// Builds the host's command for the entry that [`Batch::single`] has prepared.
     pub(crate) fn entry_command(&self, index: usize, wants_version: bool) -> Option<ClientCommand<'_>> {
         let entry = self.batch.entries.get(index)?;
         let args = Args::of_encoded(entry.encoded(&self.batch.bytes), &self.batch.args)?;

@@ -14,8 +14,7 @@ pub(crate) mod layout;
 
 use crate::clients::ClientMemory;
 use crate::session::Pending;
-use crate::{Answer, Args, Session, Ticket};
-use core::mem;
+use crate::{Answer, Session, Ticket};
 use core::ops::Range;
 use join::JoinedReply;
 use layout::Layout;
@@ -59,24 +58,21 @@ impl Session {
     /// Replaces the command just decoded, which starts at `start`, by its first piece, or refuses it.
     #[cold]
     pub(crate) fn divide(&mut self, start: usize) {
-        let args = Args::new(&self.decoder, &self.input[start..], 0);
+        let args = self.input.args(start, 0);
         let spec = self.connection.look_up(args.get(0));
         let layout = spec.and_then(|spec| Layout::of(spec, args.len(), |i| args.get(i)));
         // A piece is too large if one of its elements is.
         let Some((spec, layout)) = spec.zip(layout).filter(|_| self.divided.is_none()) else {
             return self.reject_large(spec, "");
         };
-        if self.multi.is_some() {
+        if self.multi.is_open() {
             return self.reject_large(Some(spec), " inside MULTI");
         }
         // The invalidation of an early piece's key could reach the client before the value, which it would then keep.
         if !spec.is_write && self.connection.is_tracking() {
             return self.reject_large(Some(spec), " under CLIENT TRACKING");
         }
-        let later_commands = self.input.split_off(mem::take(&mut self.start));
-        let mut bytes = mem::replace(&mut self.input, later_commands);
-        bytes.drain(..start);
-        let decoder = mem::replace(&mut self.decoder, self.allowance.decoder());
+        let (bytes, decoder) = self.input.take_command(start);
         let (piece, reply) = (layout.start..layout.start, JoinedReply::default());
         self.start_piece(Box::new(Divided { spec, layout, bytes, decoder, piece, reply, is_silent: false }));
     }
@@ -87,7 +83,7 @@ impl Session {
         if let Some(divided) = &mut self.divided {
             divided.is_silent |= self.is_silent;
             self.pending.insert(ticket, Pending::Piece);
-            self.awaited = Some(ticket);
+            self.awaited.begin(ticket);
         }
     }
 
@@ -126,13 +122,10 @@ impl Session {
     }
 
     fn start_piece(&mut self, mut divided: Box<Divided>) {
-        let piece = divided.next_piece();
-        self.drop_decoded();
-        self.input.splice(..0, piece);
-        self.is_starved = false;
+        self.input.prepend(divided.next_piece());
         self.divided = Some(divided);
         // A client that has closed its connection gets the whole command executed, however long that takes.
-        self.departed_us = self.departed_us.map(|_| self.connection.clients.now_us());
+        self.ending.restart_departure(self.connection.clients.now_us());
         // A host that answers at once would otherwise execute all pieces in one turn.
         self.yield_before_next_command();
     }

@@ -5,10 +5,7 @@
 //! replies to come, so that a session stops decoding before they can pile up.
 
 mod output;
-pub(crate) mod pushes;
 pub(crate) mod recent_args;
-pub(crate) mod room;
-pub(crate) mod unread;
 
 use crate::{Args, Ticket};
 use bytes::Bytes;

@@ -10,45 +10,56 @@
 //!  socket <--sent------- output <---------------- replies in request order <-------+
 //! ```
 //!
-//! This file holds the state, the buffers and their limits. [`decode`] turns input into commands, and [`answers`] files
-//! their replies.
+//! [`decode`] turns input into commands, [`answers`] files their replies, and [`closing`] decides when the session ends. They
+//! coordinate these parts, whose fields only their own modules see:
+//!
+//! - [`input`]: the received bytes and their decoder.
+//! - [`next_command`], [`awaited`]: why decoding waits, for an event or for a reply.
+//! - [`ReplyQueue`]: the unanswered commands, and the replies in request order.
+//! - [`Batch`]: the commands that wait for their step. [`Multi`]: the open transaction and the watched keys.
+//! - [`hub_ops`], [`pushes`]: the commands for the hub, and the messages that are held back.
+//! - [`memory`]: the session's share of the memory of all clients.
+//! - [`ending`]: how far the connection has come to its end.
 
 mod answers;
 pub(crate) mod audit;
-mod blocked;
+mod awaited;
+mod closing;
 mod decode;
-mod departed;
+mod ending;
 pub(crate) mod fast_path;
 mod flush;
 mod host;
 pub(crate) mod hub_ops;
-mod input;
+pub(crate) mod input;
 pub(crate) mod lease;
+pub(crate) mod memory;
+mod next_command;
 pub(crate) mod pending_reads;
-mod redirection;
+mod pushes;
 pub(crate) mod resends;
+mod signals;
+mod size_limits;
+mod unread;
 
 pub use host::{Host, RingfortQuery};
 pub use input::HeldCommands;
 
 use crate::batch::{Batch, Joined};
-use crate::clients::{Address, ClientMemory, ConnectionPermit, HELD_STEP, Held, WorkerClients};
+use crate::clients::{Address, ClientMemory, ConnectionPermit, WorkerClients};
 use crate::commands::cluster_wide::AwaitedQuery;
 use crate::commands::memory::MemoryStats;
 use crate::commands::script;
 use crate::commands::script::publishers::Publishers;
 use crate::connection::Connection;
-use crate::connection::unauthenticated::Allowance;
 use crate::divided::Divided;
+use crate::multi::state::Multi;
 use crate::multi::transaction::{TRANSACTION_BYTES_MAX, Transaction};
-use crate::multi::watched::Watched;
 use crate::replies::recent_args::RecentArgs;
-use crate::replies::room::RoomState;
-use crate::replies::unread::Flow;
-use crate::replies::{ReplyQueue, pushes};
+
+use crate::replies::ReplyQueue;
 use crate::{Slots, Ticket};
-use core::sync::atomic::Ordering::Relaxed;
-use ringfort_resp::{CommandDecoder, CommandSpec, Protocol};
+use ringfort_resp::{CommandSpec, Protocol};
 use ringfort_wire::MetaChange;
 use std::collections::BTreeMap;
 
@@ -67,9 +78,6 @@ pub const BULK_BYTES: usize = 1 << 20;
 /// Most names or ids in a command that returns an entry for each: COMMAND INFO, COMMAND DOCS and CLIENT LIST ID.
 pub(crate) const NAMES_MAX: usize = 1024;
 
-/// Capacity of the input buffer that is kept from one command to the next, bytes.
-const INPUT_KEPT_BYTES: usize = 64 << 10;
-
 /// The error for commands that need the cluster map before the process has one.
 pub(crate) const NO_MAP: &str = "LOADING Ringfort is starting: no cluster map yet";
 
@@ -84,7 +92,7 @@ pub enum Mode {
 
 /// How recently a session has used its buffers; see [`Session::free_buffers`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Buffers {
+enum Buffers {
     /// Input has arrived since the last check.
     Used,
     /// No input has arrived since the last check. If none arrives before the next one, the buffers are freed.
@@ -125,7 +133,7 @@ pub(crate) enum Due {
 
 /// A command that has been dispatched to the host.
 pub(crate) enum Next {
-    /// A command just decoded, which starts at `Session::last_start` in the input.
+    /// A command just decoded, which starts at `Input::last_start` in the input.
     Decoded(&'static CommandSpec, Slots),
     /// Like `Decoded`, for a script that [may cross slots](script::crossing) but is not awaited.
     Script(&'static CommandSpec, Slots),
@@ -138,7 +146,7 @@ pub(crate) enum Next {
 /// Where the session has the command that it hands to the host.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Handed {
-    /// In the input, at `Session::last_start`.
+    /// In the input, at `Input::last_start`.
     Input {
         ticket: Ticket,
         spec: &'static CommandSpec,
@@ -178,72 +186,41 @@ impl Handed {
 pub struct Session {
     pub(crate) mode: Mode,
     pub(crate) connection: Connection,
-    pub(crate) input: Vec<u8>,
-    /// Start of the bytes in `input` that are not decoded yet.
-    pub(crate) start: usize,
-    /// Offset in `input` of the command that the host got last.
-    pub(crate) last_start: usize,
-    input_marks: input::InputMarks,
-    pub(crate) decoder: CommandDecoder,
-    pub(crate) allowance: Allowance,
-    pub(crate) flow: Flow,
-    pub(crate) room: RoomState,
-    /// Whether the decoder has seen all of the input and needs more.
-    pub(crate) is_starved: bool,
-    /// Whether decoding has stopped for good, after QUIT, a protocol error or [`Session::close`].
-    pub(crate) is_closing: bool,
-    /// Whether the client will send no more.
-    pub(crate) is_input_ended: bool,
-    /// When the connection was closed, µs; see [`Session::outlives_connection`].
-    pub(crate) departed_us: Option<u64>,
+    pub(crate) input: input::Input,
+    pub(crate) next_command: next_command::NextCommand,
+    /// Whether the reply of the command decoded last is dropped (CLIENT REPLY).
+    pub(crate) is_silent: bool,
+    pub(crate) flush: flush::TimedFlush,
+    pub(crate) replies: ReplyQueue,
+    recent_args: RecentArgs,
+    pub(crate) pending: BTreeMap<Ticket, Pending>,
+    pub(crate) awaited: awaited::Awaited,
+    pub(crate) due: Option<Due>,
     /// A change for the meta group that the caller has not taken yet.
     meta_request: Option<(Ticket, MetaChange)>,
     pub(crate) cluster_query: Option<Box<AwaitedQuery>>,
-    /// A command that later ones depend on, such as a meta request or WATCH. Nothing more is decoded until it is
-    /// answered.
-    pub(crate) awaited: Option<Ticket>,
-    /// The most recent blocking command. The session is blocked while this equals `awaited`.
-    pub(crate) blocked: Option<Ticket>,
-    pops: blocked::PopsInFlight,
-    pub(crate) hub_ops: hub_ops::HubOps,
-    pub(crate) pushes: pushes::Pushes,
-    /// Whether the next command is waiting for the end of CLIENT PAUSE, or for the access lease.
-    pub(crate) is_paused: bool,
-    pub(crate) lease_wait: lease::LeaseWait,
-    /// Whether the next command is an EVALSHA whose flags were already requested during CLIENT PAUSE.
-    pub(crate) has_probed: bool,
-    /// Whether the next command is a SHUTDOWN SAVE that has already requested its save.
-    pub(crate) awaits_final_save: bool,
-    /// Whether the next command was already handed to the host once; see [`Session::return_command`].
-    pub(crate) is_returned: bool,
-    /// Whether the reply of the command decoded last is dropped (CLIENT REPLY).
-    pub(crate) is_silent: bool,
-    /// Whether the connection is to be dropped at once, without sending the remaining output.
-    pub(crate) is_disconnected: bool,
-    /// See [`Session::is_bulk`].
-    is_bulk: bool,
-    /// This session's share of [`Clients::held`](crate::clients::Clients::held), in bytes.
-    pub(crate) counted: usize,
     /// Most unanswered commands.
     pipeline_max: usize,
-    pub(crate) buffers: Buffers,
-    pub(crate) replies: ReplyQueue,
-    pub(crate) recent_args: RecentArgs,
-    pub(crate) pending: BTreeMap<Ticket, Pending>,
-    pub(crate) due: Option<Due>,
+    pipeline: resends::Pipeline,
+    pub(crate) batch: Batch,
     /// Nothing is decoded while this has a command.
     pub(crate) cross_slot: script::crossing::CrossSlotScripts,
     pub(crate) publishers: Publishers,
-    pub(crate) batch: Batch,
-    pipeline: resends::Pipeline,
-    /// The commands queued since MULTI; `None` outside a transaction.
-    pub(crate) multi: Option<Box<Transaction>>,
+    pub(crate) multi: Multi,
     /// The command whose pieces are being executed. One of them is unanswered, or is the next command in `input`.
     pub(crate) divided: Option<Box<Divided>>,
-    pub(crate) watched: Watched,
-    pub(crate) flush: flush::TimedFlush,
+    pub(crate) hub_ops: hub_ops::HubOps,
+    pushes: pushes::Pushes,
+    /// Whether the output waits for the access lease, because it has a message that the user may have lost the right to.
+    is_output_held: bool,
+    /// See [`Session::is_bulk`].
+    is_bulk: bool,
+    pub(crate) memory: memory::Memory,
     /// Bytes held by unanswered transactions and hub operations.
     pub(crate) executing_bytes: usize,
+    buffers: Buffers,
+    flow: unread::Flow,
+    pub(crate) ending: ending::Ending,
 }
 
 impl Session {
@@ -253,49 +230,33 @@ impl Session {
         Self {
             mode,
             connection: Connection::new(mode, permit, address, clients),
-            input: Vec::new(),
-            start: 0,
-            last_start: 0,
-            input_marks: Default::default(),
-            decoder: Allowance::Unauthenticated.decoder(),
-            allowance: Allowance::Unauthenticated,
-            flow: Flow::Moving,
-            room: RoomState::default(),
-            is_starved: true,
-            is_closing: false,
-            is_input_ended: false,
-            departed_us: None,
-            meta_request: None,
-            cluster_query: None,
-            awaited: None,
-            blocked: None,
-            pops: blocked::PopsInFlight::default(),
-            hub_ops: Default::default(),
-            pushes: Default::default(),
-            is_paused: false,
-            lease_wait: Default::default(),
-            has_probed: false,
-            awaits_final_save: false,
-            is_returned: false,
+            input: input::Input::new(),
+            next_command: Default::default(),
             is_silent: false,
-            is_disconnected: false,
-            is_bulk: false,
-            counted: 0,
-            pipeline_max: PIPELINE_MAX,
-            buffers: Buffers::Freed,
+            flush: Default::default(),
             replies,
             recent_args: RecentArgs::default(),
             pending: BTreeMap::new(),
+            awaited: Default::default(),
             due: None,
+            meta_request: None,
+            cluster_query: None,
+            pipeline_max: PIPELINE_MAX,
+            pipeline: Default::default(),
+            batch: Batch::default(),
             cross_slot: Default::default(),
             publishers: Publishers::default(),
-            batch: Batch::default(),
-            pipeline: Default::default(),
-            multi: None,
+            multi: Multi::default(),
             divided: None,
-            watched: Watched::default(),
-            flush: Default::default(),
+            hub_ops: Default::default(),
+            pushes: Default::default(),
+            is_output_held: false,
+            is_bulk: false,
+            memory: Default::default(),
             executing_bytes: 0,
+            buffers: Buffers::Freed,
+            flow: unread::Flow::Moving,
+            ending: Default::default(),
         }
     }
 
@@ -331,39 +292,87 @@ impl Session {
         self.connection.protocol()
     }
 
+    /// Whether RINGFORT SELECT is in force.
+    #[inline]
+    pub fn has_selected_partition(&self) -> bool {
+        self.connection.partition.is_some()
+    }
+
+    /// The [mark](ringfort_wire::request::CommandBody::mark_import) that the host must give the client's writes and holds;
+    /// 0 if the client is no import.
+    #[inline]
+    pub fn import_mark(&self) -> u8 {
+        self.connection.import_mark
+    }
+
+    /// Whether the client has CLIENT TRACKING on.
+    pub fn is_tracking(&self) -> bool {
+        self.connection.is_tracking()
+    }
+
+    /// Whether the session has something for [`Hub::track`](crate::hub::Hub::track).
+    #[inline]
+    pub fn has_tracked(&self) -> bool {
+        self.connection.cache.has_hub_updates
+    }
+
+    /// Whether the client tracks keys with NOLOOP: its own writes do not invalidate its cache.
+    #[inline]
+    pub fn is_no_loop(&self) -> bool {
+        self.connection.cache.options().is_some_and(|options| options.is_no_loop)
+    }
+
+    /// Whether the client has been shown the cluster's slots since the last call.
+    #[inline]
+    pub fn take_slots_shown(&mut self) -> bool {
+        core::mem::take(&mut self.connection.has_shown_slots)
+    }
+
+    /// Starts no further command until the unanswered ones are answered. After a split those take a detour to their
+    /// partition, on which a later command could overtake them.
+    pub fn await_unanswered(&mut self) {
+        if self.replies.unanswered() != 0 {
+            self.connection.order.note_split();
+        }
+    }
+
     /// The database of the next command. Inside MULTI, a queued SELECT has already changed it.
     #[inline]
     pub fn database(&self) -> u8 {
-        self.multi.as_ref().map_or(self.connection.database, |multi| multi.database)
+        self.multi.transaction().map_or(self.connection.database, |multi| multi.database)
     }
 
     /// Whether the caller should read the socket: not while too much is unanswered or unread.
     pub fn wants_input(&self) -> bool {
-        (self.has_room() && self.is_starved || self.reads_ahead()) && !self.is_input_ended
+        (self.has_room() && self.input.is_starved() || self.reads_ahead()) && !self.ending.is_input_ended()
     }
 
     /// Appends bytes received from the client. Afterwards, call [`Session::next`] until it returns `None`.
     pub fn push_input(&mut self, mut bytes: &[u8]) {
-        if self.input_marks.skipped.is_some() {
-            bytes = self.skip(bytes);
+        if self.input.is_skipping() {
+            let Some(rest) = self.input.skip(bytes) else { return };
+            if rest.is_empty() {
+                // Nothing had arrived behind the command, so what comes later is the client's own decision.
+                self.batch.gap.notice_input(0, &self.input, &self.connection);
+            }
+            bytes = rest;
         }
-        if self.is_closing || self.is_disconnected || bytes.is_empty() {
+        if !self.ending.is_open() || bytes.is_empty() {
             return;
         }
         self.buffers = Buffers::Used;
         self.connection.clients.stats().received(bytes.len());
         // This comes first, because it asks whether the last read has left input behind.
         self.follow_pipeline(bytes.len());
-        self.notice_input(bytes.len());
-        self.input_marks.received += bytes.len();
-        self.input.extend_from_slice(bytes);
-        self.is_starved = false;
+        self.batch.gap.notice_input(bytes.len(), &self.input, &self.connection);
+        self.input.push(bytes);
         self.count_held();
     }
 
     /// The size of the input buffer's content, which may begin with commands that are decoded already.
+    #[inline]
     pub fn input_bytes(&self) -> usize {
-        self.input.len()
+        self.input.bytes().len()
     }
 
     /// Whether [`Session::next`] may find a command: call it again after answers and after sent output.
@@ -374,108 +383,23 @@ impl Session {
 
     #[inline]
     fn can_decode(&self) -> bool {
-        !self.is_starved && self.has_room()
+        !self.input.is_starved() && self.has_room()
     }
 
     /// Whether the session's state and limits allow it to decode another command.
     #[inline]
     pub(crate) fn has_room(&self) -> bool {
-        !self.is_closing
-            && !self.is_disconnected
-            && self.awaited.is_none()
+        self.ending.is_open()
+            && self.awaited.ticket().is_none()
             && (!self.batch.is_closed() || self.replies.unanswered() == 0)
             && self.cross_slot.is_empty()
-            && !self.is_paused
+            && !self.next_command.is_paused()
             && self.executing_bytes < TRANSACTION_BYTES_MAX
             && self.replies.unanswered() < self.pipeline_max
             && (self.replies.output_bytes() < OUTPUT_PAUSE_BYTES || self.executes_ahead())
             && self.replies.has_room()
-            && (!self.room.is_limited || self.replies.unanswered() == 0)
+            && (!self.memory.is_limited() || self.replies.unanswered() == 0)
             && (!self.replies.expects_large() || self.may_await_more())
-    }
-
-    /// Adds this session's memory to the total of all clients, in steps of [`HELD_STEP`] so that small commands touch
-    /// no shared state. A session that takes the total over its limit is disconnected and its buffers are dropped.
-    pub(crate) fn count_held(&mut self) {
-        let commands =
-            self.input.len() - self.start + self.queued_bytes() + self.executing_bytes + self.watched.bytes;
-        let divided = self.divided.as_ref().map_or(0, |divided| divided.held_bytes());
-        let held =
-            commands + divided + self.batch.held_bytes() + self.replies.held_bytes() + self.room.host_bytes;
-        // Always report a drop to zero, or idle sessions would leave a remainder in the total.
-        if held.abs_diff(self.counted) < HELD_STEP && (held > 0 || self.counted == 0) {
-            // Even a small reply may let the next read of a limited session go on.
-            if self.room.is_limited {
-                self.update_limited();
-            }
-            return;
-        }
-        self.bound_held(held);
-    }
-
-    /// Updates the memory accounting, and the buffer sizes that CLIENT LIST shows.
-    #[inline]
-    pub(crate) fn update_held(&mut self) {
-        self.count_held();
-        self.connection.hold(Held {
-            input: self.input.len() - self.start,
-            input_free: self.input.capacity() - self.input.len(),
-            output: self.replies.output_bytes(),
-            waiting: self.replies.waiting_bytes(),
-        });
-    }
-
-    /// Sets the key under which the host stores this session. [`WorkerClients::take_signalled`] returns such keys.
-    pub fn set_key(&mut self, key: u64) {
-        self.connection.set_key(key);
-        // A signal sent before the key was set could not name this session.
-        self.process_signals();
-    }
-
-    /// Handles what other connections have signalled: CLIENT KILL, a revoked password, a changed user, redirected
-    /// invalidations and MONITOR lines.
-    pub fn process_signals(&mut self) {
-        if self.connection.is_killed() {
-            self.is_disconnected = true;
-        }
-        if self.connection.record.is_cut_off.load(Relaxed) {
-            self.disconnect_after_writes();
-        }
-        if self.connection.record.admission.take_revoked() {
-            self.handle_revocation();
-        }
-        if self.connection.record.admission.is_expelled() {
-            self.handle_expulsion();
-        }
-        if self.connection.record.admission.take_changed() {
-            self.handle_new_rights();
-        }
-        self.check_held_output();
-        self.report_writes_in_flight();
-        self.push_redirected();
-        let lines = self.connection.take_lines();
-        if !lines.is_empty() && self.takes_push(lines.len()) {
-            // Queue the lines behind outstanding replies, which may include the reply to MONITOR itself.
-            self.replies.write_raw(|out| out.extend_from_slice(&lines));
-            self.count_held();
-        }
-    }
-
-    /// Ends a wait for a cluster query or for the access lease, after a signal. Returns whether decoding may resume.
-    pub fn finish_wait(&mut self) -> bool {
-        self.finish_cluster_query() || self.release_held_command()
-    }
-
-    /// Ends the session if the client has been idle for longer than the `timeout` setting, or if client and session
-    /// each wait for the other to read. Afterwards the session may be [over](Session::is_over) or may [drop
-    /// input](Session::drops_input).
-    pub fn disconnect_if_idle(&mut self) {
-        self.dismiss_if_deadlocked();
-        self.disconnect_if_stalled();
-        self.disconnect_if_slow(0);
-        if self.replies.unanswered() == 0 && !self.is_paused && self.connection.is_idle() {
-            self.is_disconnected = true;
-        }
     }
 
     /// Frees the buffers if the session holds no data and has had no input since the previous call. Returns whether it
@@ -483,10 +407,10 @@ impl Session {
     ///
     /// This keeps thousands of idle connections small, while a busy one reuses its buffers.
     pub fn free_buffers(&mut self) -> bool {
-        let holds_something = self.start < self.input.len()
+        let holds_something = !self.input.is_all_decoded()
             || self.replies.unanswered() > usize::from(self.is_blocked())
             || self.replies.output_bytes() > 0
-            || self.is_paused;
+            || self.next_command.is_paused();
         match self.buffers {
             Buffers::Used => {
                 self.buffers = Buffers::Idle;
@@ -495,12 +419,11 @@ impl Session {
             Buffers::Idle if !holds_something => self.buffers = Buffers::Freed,
             Buffers::Idle | Buffers::Freed => return false,
         }
-        self.input = Vec::new();
-        self.start = 0;
-        self.decoder = self.allowance.decoder();
+        self.input.free_buffer();
+        self.input.allow(self.input.allowance());
         self.replies.free_buffers();
         self.batch.free_buffers();
-        self.free_hub_ops();
+        self.hub_ops.free_buffer();
         self.recent_args.free_buffer();
         self.update_held();
         true
@@ -508,44 +431,10 @@ impl Session {
 
     /// Total capacity of the session's buffers, in bytes.
     fn buffer_bytes(&self) -> usize {
-        self.input.capacity()
+        self.input.buffer_bytes()
             + self.batch.buffer_bytes()
             + self.replies.buffer_bytes()
             + self.recent_args.buffer_bytes()
-    }
-
-    /// Drops the decoded input and moves the rest to the front of the buffer.
-    #[inline]
-    pub(crate) fn drop_decoded(&mut self) {
-        if self.start == self.input.len() {
-            self.input.clear();
-            self.input.shrink_to(INPUT_KEPT_BYTES);
-        } else if self.start != 0 {
-            self.input.drain(..self.start);
-            // No limit counts the spare capacity, and a client that keeps writing would keep that of its largest command.
-            self.input.shrink_to(2 * (self.input.len() + INPUT_KEPT_BYTES));
-        }
-        self.start = 0;
-    }
-
-    /// Stops decoding and drops unread input. The session ends once the outstanding replies are sent.
-    pub(crate) fn close(&mut self) {
-        self.is_closing = true;
-        self.divided = None;
-        self.start = self.input.len();
-        self.drop_decoded();
-    }
-
-    /// Like [`Session::close`], but sends an error after the last reply.
-    pub(crate) fn close_with(&mut self, error: &str) {
-        self.replies.write(self.connection.protocol(), |w| w.error(error));
-        self.close();
-    }
-
-    /// Records the end of the client's input. The session ends once everything received is answered and the replies are
-    /// sent.
-    pub fn end_input(&mut self) {
-        self.is_input_ended = true;
     }
 
     /// Returns the number of commands that are waiting for a reply.
@@ -569,7 +458,7 @@ impl Session {
     /// Returns the bytes to send to the client. More may follow once these are sent.
     #[inline]
     pub fn output(&self) -> &[u8] {
-        if self.is_disconnected || self.lease_wait.holds_output { &[] } else { self.replies.output() }
+        if self.ending.is_disconnected() || self.is_output_held { &[] } else { self.replies.output() }
     }
 
     /// Whether the output is paced as a large reply: true from when it reaches [`BULK_BYTES`] until it is empty.
@@ -583,8 +472,8 @@ impl Session {
     pub fn sent(&mut self, count: usize) {
         self.connection.clients.stats().sent(count);
         self.replies.sent(count);
-        self.room.stalled_checks = 0;
-        self.end_batch();
+        self.memory.end_stall();
+        self.batch.end_if_answered(&self.replies);
         self.update_held();
         // No limit counts the spare capacity, which thousands of busy clients would never give up.
         if ClientMemory(self.connection.clients.all())
@@ -595,29 +484,14 @@ impl Session {
             self.free_buffers();
         }
     }
-
-    /// Whether the host should close the connection now. Either the last reply is sent, or the client was disconnected,
-    /// for example for holding more than its share while all clients exceed
-    /// [`CLIENTS_BYTES_MAX`](crate::clients::CLIENTS_BYTES_MAX).
-    #[inline]
-    pub fn is_over(&self) -> bool {
-        let has_hung_up = self.has_hung_up();
-        let is_last = self.is_closing || (self.is_input_ended && self.is_starved) || has_hung_up;
-        // The blocking command of a client that has hung up is never answered, so do not wait for it.
-        self.is_disconnected
-            || (is_last
-                && self.replies.unanswered() == usize::from(has_hung_up)
-                && self.replies.output_bytes() == 0
-                && !self.awaits_put_back())
-    }
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
-        self.show_held_lines();
+        self.connection.show_held_lines(&self.pending);
         self.record_unanswered();
-        self.end_limited();
-        self.connection.clients.all().count_held(&mut self.counted, 0);
+        self.memory.end_limited(self.mode, &self.connection);
+        self.memory.report(0, &self.connection);
     }
 }
 

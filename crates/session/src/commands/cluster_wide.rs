@@ -74,7 +74,7 @@ impl Session {
         let waiter = Waiter { query, client: self.id(), rights, outcome: Arc::clone(&outcome) };
         if self.connection.clients.all().cluster_queries().push(waiter) {
             // A later command could change the protocol, or this client's own line of the list.
-            self.awaited = Some(ticket);
+            self.awaited.begin(ticket);
             self.cluster_query = Some(Box::new(AwaitedQuery { ticket, reply, outcome }));
         } else {
             self.answer_error(ticket, "TRYAGAIN too many commands are waiting for the other processes");
@@ -93,7 +93,7 @@ impl Session {
         // Both are missing while the process starts.
         clients.cluster_queries().port_id()?;
         host.map()?;
-        let args = Args::new(&self.decoder, &self.input[start..], 0);
+        let args = self.input.args(start, 0);
         let now_us = self.connection.clients.now_us();
         let is_for_all = self.connection.controls_other_ports(self.mode, spec, host);
         match spec.name {

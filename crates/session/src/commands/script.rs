@@ -165,7 +165,7 @@ impl Session {
         start: usize,
         host: &dyn Host,
     ) -> Option<Next> {
-        let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
+        let args = self.input.args(start, self.connection.database);
         if !spec.command.is_script() {
             let job = match spec.short_name() {
                 "stats" => Job::stats(self.protocol(), super::function::counts(host)),
@@ -210,7 +210,9 @@ impl Session {
                     || slots == Slots::None && traits.may_call
                     || record == Some(Record::Unknown)
                     || record == Some(Record::CrossesSlots) && self.mode == Mode::Node;
-                if !is_awaited && slots != Slots::Many && self.names_publish(spec, args, traits, script, host)
+                if !is_awaited
+                    && slots != Slots::Many
+                    && self.connection.names_publish(spec, args, traits, script, host)
                 {
                     let script = script.unwrap_or_else(|| script_use(spec, args, host));
                     self.publishers.add_script(script, slots, &self.replies, &self.connection.clients);
@@ -230,7 +232,9 @@ impl Session {
         job.monitor_line = line;
         let next = self.start_job(job, spec, start);
         // A script that stays in its slot is a single request, which nothing can overtake, so decoding may continue.
-        self.awaited.take_if(|_| !is_awaited);
+        if !is_awaited {
+            self.awaited.cancel();
+        }
         Some(next)
     }
 
@@ -241,8 +245,8 @@ impl Session {
         start: usize,
         host: &dyn Host,
     ) -> Option<Next> {
-        let multi = self.multi.as_ref().filter(|multi| !multi.is_aborted)?;
-        let args = Args::new(&self.decoder, &self.input[start..], multi.database);
+        let multi = self.multi.transaction().filter(|multi| !multi.is_aborted)?;
+        let args = self.input.args(start, multi.database);
         if !spec.command.is_script() {
             let (_, Step::Loaded(_)) = multi.steps.last()? else { return None };
             return Some(self.start_job(Box::new(Job::of_script(spec, args)), spec, start));
@@ -256,14 +260,16 @@ impl Session {
         let prepared = self.prepare(spec, slots, args, host);
         // All later commands wait for a transaction that may cross slots.
         let may_publish = !multi.may_cross_slots
-            && prepared.as_ref().map_or(true, |traits| self.names_publish(spec, args, *traits, None, host));
+            && prepared
+                .as_ref()
+                .map_or(true, |traits| self.connection.names_publish(spec, args, *traits, None, host));
         let is_distributed = multi.slots() == Slots::Many;
-        self.multi.as_mut()?.may_script_publish |= may_publish;
+        self.multi.transaction_mut()?.may_script_publish |= may_publish;
         let mut job = prepared.err()?;
         // The EVAL that brings the script may run in another partition.
         if matches!(spec.command, Command::EvalSha | Command::EvalShaRo)
             && is_distributed
-            && let Some(body) = self.multi.as_mut()?.evaluated_body(args.get(1))
+            && let Some(body) = self.multi.transaction_mut()?.evaluated_body(args.get(1))
         {
             *job = Job::keep(
                 body,
@@ -328,7 +334,7 @@ impl Session {
 
     /// Starts a job that learns the traits of the EVALSHA at `start`, and gives the client no reply.
     pub(crate) fn start_probe(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) -> Next {
-        let args = Args::new(&self.decoder, &self.input[start..], self.database());
+        let args = self.input.args(start, self.database());
         let tags = &self.connection.tags;
         let (name, slots) = (args.get(1), body_slots(slots_of(spec, args, tags), args, tags));
         self.start_job(Box::new(Job::probe(name, slots, loaded_key(name, slots, host))), spec, start)
@@ -336,7 +342,7 @@ impl Session {
 
     fn start_job(&mut self, job: Box<Job>, spec: &'static CommandSpec, start: usize) -> Next {
         let ticket = self.expect(spec, start);
-        self.awaited = Some(ticket);
+        self.awaited.begin(ticket);
         self.keep_job(ticket, job);
         Next::Exec(ticket)
     }
@@ -373,7 +379,8 @@ impl Session {
         self.executing_bytes -= job.bytes();
         let mut progress = job.advance(&answer.bytes(), self.mode, &self.connection.clients);
         // A queued SCRIPT LOAD has been answered with QUEUED, and EXEC needs its reply.
-        if let Some((_, Step::Loaded(kept))) = self.multi.as_mut().and_then(|multi| multi.steps.last_mut())
+        if let Some((_, Step::Loaded(kept))) =
+            self.multi.transaction_mut().and_then(|multi| multi.steps.last_mut())
             && self.replies.asked(ticket).is_some_and(|asked| asked.spec.name == "script|load")
             && !matches!(progress, Progress::Asks)
         {
@@ -397,12 +404,14 @@ impl Session {
                     None => self.answer_with(ticket, answer),
                 };
             }
-            Progress::Answers(reply) => self.ask_in_place_of(ticket, &reply).unwrap_or(reply),
+            Progress::Answers(reply) => {
+                self.connection.ask_in_place_of(&self.replies, ticket, &reply).unwrap_or(reply)
+            }
         };
         if let Some(line) = job.monitor_line {
             self.connection.show([line]);
         }
-        self.awaited.take_if(|awaited| *awaited == ticket);
+        self.awaited.end(ticket);
         let is_next = self.replies.is_next(ticket);
         // An empty reply ends a job that only prepares a script, which is answered elsewhere. Nothing is counted.
         if let Some(asked) = self.replies.answer(ticket, Answer::Copied(&reply))

@@ -6,7 +6,7 @@ use crate::commands::script::body_slots;
 use crate::dispatch::{Dispatch, slots_of};
 use crate::multi::transaction::{Step, Transaction};
 use crate::session::Next;
-use crate::{Args, Host, Session};
+use crate::{Host, Session};
 use core::ops::ControlFlow;
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{Command, CommandSpec};
@@ -23,7 +23,9 @@ impl Session {
         if self.connection.judging_work < JUDGING_WORK_MAX || self.connection.clients.is_paused() {
             return false;
         }
-        (self.start, self.is_paused, self.connection.judging_work) = (start, true, 0);
+        self.input.seek(start);
+        self.next_command.pause();
+        self.connection.judging_work = 0;
         // The signal makes sure that there is a next turn.
         self.connection.clients.all().signal(&self.connection.record);
         true
@@ -36,13 +38,14 @@ impl Session {
 
     /// Whether the next command is waiting for the end of CLIENT PAUSE, or for the next turn. Call [`Session::resume`] in
     /// the first later turn without a pause.
+    #[inline]
     pub fn is_paused(&self) -> bool {
-        self.is_paused && !self.lease_wait.holds_command
+        self.next_command.awaits_resume()
     }
 
     /// Resumes decoding after CLIENT PAUSE has ended.
     pub fn resume(&mut self) {
-        self.is_paused = false;
+        self.next_command.resume();
         self.connection.set_paused(false);
     }
 
@@ -56,9 +59,10 @@ impl Session {
 
     fn has_writes_in_flight(&self) -> bool {
         // A blocked client writes only while it claims an element.
-        let is_waiting = |ticket| self.blocked == Some(ticket) && self.blocking().is_blocked();
+        let is_waiting =
+            |ticket| self.awaited.is_blocking(ticket) && self.connection.record.blocking.is_blocked();
         let is_write = |spec: &CommandSpec| spec.is_write || pubsub::is_publication(spec);
-        self.has_pops_in_flight()
+        self.ending.has_pops_in_flight()
             || self.replies.unanswered_commands().any(|(ticket, spec)| is_write(spec) && !is_waiting(ticket))
     }
 
@@ -92,29 +96,31 @@ impl Session {
             _ if clients.all().pause().holds(false, clients.now_us()) => spec.name != "client|unpause",
             Some(may_write) => may_write,
             // As in Redis, a script that nobody has counts as a write.
-            None if self.has_probed => true,
+            None if !self.next_command.begin_probe() => true,
             None => {
                 let probe = self.start_probe(spec, start, host);
-                (self.start, self.has_probed) = (start, true);
+                self.input.seek(start);
+
                 return ControlFlow::Break(Some(probe));
             }
         };
         if !is_held {
             return ControlFlow::Continue(());
         }
-        (self.start, self.is_paused) = (start, true);
+        self.input.seek(start);
+        self.next_command.pause();
         self.connection.set_paused(true);
         ControlFlow::Break(None)
     }
 
     /// Whether the command at `start` may write or publish. `None` for an EVALSHA whose flags only a partition knows.
     fn may_write(&self, spec: &CommandSpec, start: usize, host: &dyn Host) -> Option<bool> {
-        match self.multi.as_deref() {
+        match self.multi.transaction() {
             Some(multi) if spec.command == Command::Exec => {
                 Some(!multi.is_aborted && self.may_transaction_write(multi, host))
             }
             _ if spec.is_write && spec.command.is_script() => {
-                let args = Args::new(&self.decoder, &self.input[start..], self.database());
+                let args = self.input.args(start, self.database());
                 let slots =
                     body_slots(slots_of(spec, args, &self.connection.tags), args, &self.connection.tags);
                 let traits = self.known_traits(spec.command, args.get(1), slots, host)?;

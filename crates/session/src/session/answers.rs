@@ -7,7 +7,7 @@ use crate::clients::hot_keys::Sample;
 use crate::commands::{info, monitor, pubsub};
 use crate::connection::unauthenticated::Allowance;
 use crate::replies::{self, CommandInfo, recent_args};
-use crate::{Answer, Args, Ticket};
+use crate::{Answer, Ticket};
 use ringfort_resp::{Command, CommandSpec, ReplyWriter, error_reply};
 
 impl Session {
@@ -20,7 +20,10 @@ impl Session {
     #[inline]
     pub fn answer_with(&mut self, ticket: Ticket, reply: Answer<'_>) {
         // Most writes answer `+OK`, which needs no buffer and is too small to matter for the memory accounting.
-        if matches!(reply, Answer::Copied(replies::OK)) && self.awaited.is_none() && self.pending.is_empty() {
+        if matches!(reply, Answer::Copied(replies::OK))
+            && self.awaited.ticket().is_none()
+            && self.pending.is_empty()
+        {
             let is_next = self.replies.is_next(ticket);
             if let Some(asked) = self.replies.answer_ok(ticket) {
                 self.answered(&asked, None, replies::OK.len(), is_next);
@@ -47,7 +50,7 @@ impl Session {
             // A final `+OK` takes the fast path, which does not check whether it ends a script that has crossed slots.
             return self.follow_cross_slot();
         }
-        self.awaited = self.awaited.filter(|awaited| *awaited != ticket);
+        self.awaited.end(ticket);
         let error = match reply {
             Answer::Copied(reply) => reply.strip_prefix(b"-"),
             Answer::Shared(_) => None,
@@ -55,7 +58,7 @@ impl Session {
         let reworded;
         let mut reply = reply;
         if let Some(error) = error {
-            if let Some(ask) = self.ask_in_place_of(ticket, &reply.bytes()) {
+            if let Some(ask) = self.connection.ask_in_place_of(&self.replies, ticket, &reply.bytes()) {
                 return self.answer(ticket, &ask);
             }
             self.record_limit(ticket, error);
@@ -72,7 +75,7 @@ impl Session {
         let copied = if let Answer::Copied(copied) = reply { copied } else { &[] };
         let Some(asked) = self.replies.answer(ticket, reply) else { return };
         if asked.spec.is_write {
-            self.notice_reply(asked.spec, copied);
+            self.batch.notice_reply(asked.spec, copied);
         }
         self.answered(&asked, error, reply_bytes, is_next);
         self.count_held();
@@ -124,8 +127,7 @@ impl Session {
             }
             Pending::Watch(database, keys) => {
                 let answer = answer.bytes();
-                let reply = self.watched.add(database, keys, &answer);
-                self.record_watched();
+                let reply = self.multi.watch(database, keys, &answer, &self.connection.record);
                 self.answer(ticket, reply);
             }
             Pending::Exec(multi) => self.answer_exec(ticket, multi, answer),
@@ -133,8 +135,14 @@ impl Session {
             Pending::Joined(joined) => self.answer_joined(ticket, *joined, &answer),
             Pending::Audit(audit) => self.answer_audited(ticket, *audit, answer),
             Pending::Piece => self.answer_piece(ticket, &answer.bytes()),
-            Pending::Load(name) => self.answer_load(ticket, &name, answer),
-            Pending::Deletion(_) if answer.bytes().starts_with(b"-") => self.answer_with(ticket, answer),
+            Pending::Load(_) | Pending::Deletion(_) if answer.bytes().starts_with(b"-") => {
+                self.answer_with(ticket, answer)
+            }
+            Pending::Load(name) => {
+                let mut reply = Vec::new();
+                ReplyWriter::new(&mut reply, self.protocol()).bulk(&name);
+                self.answer(ticket, &reply);
+            }
             Pending::Deletion(count) => self.answer(ticket, format!(":{count}\r\n").as_bytes()),
         }
     }
@@ -156,7 +164,7 @@ impl Session {
     /// Adds a command that took no measurable time to the slow log, if the threshold is zero.
     fn log_if_all_are_slow(&self, spec: &CommandSpec, start: usize) {
         if self.connection.clients.is_slow(0) {
-            let args = Args::new(&self.decoder, &self.input[start..], 0);
+            let args = self.input.args(start, 0);
             self.connection.log_slow(0, || recent_args::as_shown(monitor::redacted(spec, args).into_iter()));
         }
     }
@@ -164,11 +172,10 @@ impl Session {
     /// Reserves a ticket for the reply to the command that starts at `start`.
     #[inline(always)]
     pub(crate) fn expect(&mut self, spec: &'static CommandSpec, start: usize) -> Ticket {
-        let whole = &self.input[start..self.start];
-        let args = Args::new(&self.decoder, whole, 0);
+        let (whole, args) = self.input.command(start, 0);
         let asked = self.connection.record_command(spec, whole, args, &mut self.recent_args);
         self.replies.check_set_options(spec, args);
-        let ask_slot = self.ask_slot(spec, args);
+        let ask_slot = self.connection.ask_slot(self.mode, spec, args);
         let ticket = self.replies.expect_one(CommandInfo { is_silent: self.is_silent, ask_slot, ..asked });
         if self.divided.is_some() {
             self.await_piece(ticket);
@@ -182,7 +189,7 @@ impl Session {
         if let Some(spec) = spec {
             self.connection.clients.stats().rejected(spec);
             // Libraries subscribe once on each connection, and never repeat that after an error.
-            if pubsub::is_subscribe(spec) && self.multi.is_none() && invites_resend(error.as_bytes()) {
+            if pubsub::is_subscribe(spec) && !self.multi.is_open() && invites_resend(error.as_bytes()) {
                 return self.close();
             }
             self.notice_refusal(spec, error);
@@ -204,7 +211,7 @@ impl Session {
             return;
         }
         let connection = &mut self.connection;
-        let args = Args::new(&self.decoder, &self.input[start..], 0);
+        let args = self.input.args(start, 0);
         let mut unseen = Vec::new();
         if self.is_silent {
             connection.execute(spec, args, host, &mut unseen);
@@ -213,9 +220,9 @@ impl Session {
         }
         self.log_if_all_are_slow(spec, start);
         if spec.command == Command::Reset {
-            self.discard();
+            self.multi.end(&self.connection.record);
             self.reset_subscriptions();
-            self.allow(Allowance::Unauthenticated);
+            self.input.allow(Allowance::Unauthenticated);
         }
         // CLIENT REPLY ON is answered even though replies were off when it arrived.
         let is_on_again = self.connection.take_reply_on();
@@ -256,5 +263,33 @@ impl Session {
             let us = if asked.spec.is_blocking { 0 } else { us };
             Sample::new(&self.connection, keys, us, self.recent_args.command_bytes(asked.args) + reply_bytes)
         });
+    }
+
+    /// Decodes nothing more until the command that [`Session::next`] returned last, with this ticket, is answered. A
+    /// host calls this for a command that it executes in several steps, which later commands must not overtake.
+    pub fn await_reply(&mut self, ticket: Ticket) {
+        self.awaited.begin(ticket);
+    }
+
+    /// Marks the command with this ticket as blocking. Until it is answered nothing is decoded, and a client that
+    /// closes its side of the connection counts as gone.
+    pub fn block(&mut self, ticket: Ticket) {
+        self.awaited.block(ticket);
+    }
+
+    /// Whether a blocking command is unanswered.
+    #[inline]
+    pub fn is_blocked(&self) -> bool {
+        self.awaited.is_blocked()
+    }
+
+    /// Ends the blocked state; call it before answering. The time spent blocked counts neither as latency nor as idle
+    /// time.
+    pub(crate) fn end_wait(&mut self) {
+        self.connection.record.blocking.end();
+        if let Some(asked) = self.replies.oldest().filter(|_| self.is_blocked()) {
+            self.connection.asked(asked.spec);
+            self.replies.restart_oldest(self.connection.clients.now_us());
+        }
     }
 }

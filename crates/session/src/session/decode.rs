@@ -1,8 +1,10 @@
 //! Decodes a session's input, and hands each command to the part of the system that answers it.
 
+use super::flush::TimedFlush;
 use super::{Due, Handed, Host, Mode, Next, Pending, Session};
 use crate::commands::memory::MemoryStats;
-use crate::commands::{auth, info, pubsub, tracking};
+use crate::commands::{acl, auth, function, info, pubsub, tracking};
+use crate::connection::order::is_harmless_in_batch;
 use crate::dispatch::distributed::needs_order;
 use crate::dispatch::{CROSSSLOT, Dispatch, classify};
 use crate::divided::fits_a_request;
@@ -40,11 +42,11 @@ impl Session {
             Next::Exec(ticket) => return Some(Handed::Pending(ticket)),
             Next::Again(ticket) => return Some(Handed::Again(ticket)),
         };
-        let ticket = self.expect(spec, self.last_start);
+        let ticket = self.expect(spec, self.input.last_start());
         if spec.scope == Scope::AllPartitions {
             self.audit_flush(ticket, spec.command);
         }
-        let args = Args::new(&self.decoder, &self.input[self.last_start..], self.connection.database);
+        let args = self.input.args(self.input.last_start(), self.connection.database);
         match spec.command {
             Command::Info | Command::Memory if spec.scope == Scope::Connection => {
                 // Only the key counts need the partitions. Keep the rest of the reply, and give the host a command
@@ -63,7 +65,7 @@ impl Session {
                 let keys = args.rest().map(<[u8]>::to_vec).collect();
                 self.pending.insert(ticket, Pending::Watch(args.database, keys));
                 // A later command must not run before the versions of the watched keys are known.
-                self.awaited = Some(ticket);
+                self.awaited.begin(ticket);
             }
             _ => {}
         }
@@ -76,7 +78,7 @@ impl Session {
     pub(crate) fn command_of(&self, handed: Handed) -> Option<ClientCommand<'_>> {
         match handed {
             Handed::Input { ticket, spec, slots, may_cross_slots, is_acceptable, wants_version } => {
-                let args = Args::new(&self.decoder, &self.input[self.last_start..], self.connection.database);
+                let args = self.input.args(self.input.last_start(), self.connection.database);
                 let mut args = Args { may_cross_slots, is_acceptable, wants_version, ..args };
                 if spec.command == Command::Keyspace {
                     args.ranges = &args.ranges[..1];
@@ -93,6 +95,13 @@ impl Session {
         }
     }
 
+    /// Builds the host's command for the entries of the batch that are joined under this ticket.
+    fn joined_command(&self, ticket: Ticket) -> Option<ClientCommand<'_>> {
+        let Pending::Joined(joined) = self.pending.get(&ticket)? else { return None };
+        let (spec, slots, args) = self.batch.joined_command(joined);
+        Some(self.client_command(ticket, spec, slots, args))
+    }
+
     #[inline]
     pub(crate) fn client_command<'a>(
         &'a self,
@@ -102,7 +111,7 @@ impl Session {
         args: Args<'a>,
     ) -> ClientCommand<'a> {
         // Reads after WATCH go to the leader: a follower could return data older than the version that WATCH saw.
-        let is_watching = || spec.command == Command::Watch || !self.watched.is_empty();
+        let is_watching = || spec.command == Command::Watch || self.multi.is_watching();
         // A follower may not know yet that a lock has passed to another owner.
         let needs_leader = || is_watching() || spec.command == Command::LockFence;
         ClientCommand {
@@ -122,16 +131,17 @@ impl Session {
     /// the same ticket. The host may do that only while it has another command of the session that is no part of a batch.
     pub fn return_command(&mut self) {
         debug_assert!(!self.batch.is_closed(), "a step of a batch has nothing to wait for");
-        let ticket = self.cross_slot.sent().or(self.awaited).unwrap_or_else(|| self.replies.last_ticket());
+        let ticket =
+            self.cross_slot.sent().or(self.awaited.ticket()).unwrap_or_else(|| self.replies.last_ticket());
         // An EXEC or a script job cannot be decoded again, because its state has moved to `pending`.
         if matches!(self.pending.get(&ticket), Some(Pending::Exec(_) | Pending::Script(_))) {
             self.due = Some(Due::Again(ticket));
             return;
         }
         // Any other command is still in the input: rewind to it and release its ticket.
-        self.awaited = None;
-        self.start = self.last_start;
-        self.is_returned = true;
+        self.awaited.cancel();
+        self.input.seek(self.input.last_start());
+        self.next_command.mark_returned();
         // The command gets a new entry when it is decoded again.
         if matches!(self.pending.get(&ticket), Some(Pending::Audit(_) | Pending::Piece)) {
             self.pending.remove(&ticket);
@@ -151,16 +161,15 @@ impl Session {
             Some(Due::Again(ticket)) => return Some(Next::Again(ticket)),
             Some(Due::Finish(ticket, multi, answer)) => {
                 self.finish_exec(ticket, &multi, &answer, host);
-                self.end_batch();
+                self.batch.end_if_answered(&self.replies);
             }
             None => {}
         }
         while self.can_decode() {
-            let start = self.start;
-            match self.decoder.decode(&self.input[start..]) {
-                Ok(Status::Complete { consumed }) => self.start += consumed,
+            let start = self.input.start();
+            match self.input.decode() {
+                Ok(Status::Complete { .. }) => {}
                 Ok(Status::Incomplete) => {
-                    self.is_starved = true;
                     self.skip_if_too_large();
                     break;
                 }
@@ -169,7 +178,7 @@ impl Session {
                     continue;
                 }
             }
-            if !fits_a_request(self.decoder.args().len(), self.start - start) {
+            if !fits_a_request(self.input.arg_count(), self.input.start() - start) {
                 self.divide(start);
                 continue;
             }
@@ -177,18 +186,15 @@ impl Session {
                 continue;
             }
             // An empty command, such as a blank line, gets no reply.
-            if !self.decoder.args().is_empty()
+            if self.input.arg_count() != 0
                 && let Some(next) = self.dispatch(start, host)
             {
-                self.last_start = start;
+                self.input.hand_over(start);
                 return Some(next);
             }
         }
         // Compact the input only here: a command returned above still borrows it, and may be put back.
-        // The rest is moved only once it is the smaller half, because many steps may be taken from one input.
-        if self.is_starved || self.input.len() <= 2 * self.start {
-            self.drop_decoded();
-        }
+        self.input.compact();
         None
     }
 
@@ -196,8 +202,8 @@ impl Session {
     /// connection allows it.
     #[inline]
     fn dispatch(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
-        let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
-        let can_use_fast_path = !self.is_returned
+        let args = self.input.args(start, self.connection.database);
+        let can_use_fast_path = !self.next_command.is_returned()
             && self.divided.is_none()
             && !self.batch.gap.is_open()
             && self.connection.can_use_fast_path();
@@ -207,7 +213,9 @@ impl Session {
         };
         self.connection.asked(spec);
         self.is_silent = false;
-        let Some(multi) = &mut self.multi else { return Some(Next::Decoded(spec, Slots::One(slot))) };
+        let Some(multi) = self.multi.transaction_mut() else {
+            return Some(Next::Decoded(spec, Slots::One(slot)));
+        };
         // A queued SELECT has changed the transaction's database, but not yet the connection's.
         let slot = if multi.database == args.database {
             slot
@@ -232,15 +240,15 @@ impl Session {
             self.dispatch_without_lease(start, host).continue_value()?
         };
         let database = self.database();
-        let args = Args::new(&self.decoder, &self.input[start..], database);
+        let args = self.input.args(start, database);
         let mut dispatch = refusal.unwrap_or_else(|| classify(self.mode, args, &mut self.connection, host));
         if self.batch.gap.is_open() {
-            let (bytes, now_us) = (self.input.len() - start, self.connection.clients.now_us());
-            dispatch = self.batch.gap.check(dispatch, self.multi.as_deref(), bytes, now_us);
+            let (bytes, now_us) = (self.input.bytes().len() - start, self.connection.clients.now_us());
+            dispatch = self.batch.gap.check(dispatch, self.multi.transaction(), bytes, now_us);
         }
         if self.connection.clients.is_paused_for_split() && Self::waits_for_split(&dispatch) {
-            self.start = start;
-            self.is_paused = true;
+            self.input.seek(start);
+            self.next_command.pause();
             return None;
         }
         // A change of the functions waits under any order: an FCALL in flight could otherwise run the changed library.
@@ -251,31 +259,34 @@ impl Session {
             }
             other => matches!(other, Dispatch::MetaRequest(_, MetaChange::Functions(_))),
         };
-        let needs_order = self.multi.is_none() && needs_order(&dispatch, args, host);
-        let must_wait = if self.joins_batch(&dispatch) {
+        let needs_order = !self.multi.is_open() && needs_order(&dispatch, args, host);
+        let is_behind_publisher =
+            self.publishers.holds_back(&dispatch, self.multi.transaction(), &self.replies);
+        let must_wait = if self.connection.joins_batch(&dispatch, &self.multi) {
             self.connection.order.end_run();
             // The reply to a piece is consumed at once, and so could not be taken back.
-            self.divided.is_some() && self.replies.unanswered() != 0 || self.waits_for_publisher(&dispatch)
+            self.divided.is_some() && self.replies.unanswered() != 0 || is_behind_publisher
         } else {
-            let is_behind_batch = !self.batch.is_empty() && !self.is_harmless_in_batch(&dispatch);
+            let is_behind_batch = !self.batch.is_empty() && !is_harmless_in_batch(&dispatch, &self.multi);
             self.replies.unanswered() != 0
                 && (is_behind_batch
                     || changes_replicas
                     || needs_order
                     || matches!(dispatch, Dispatch::Server(_)))
-                || self.waits_for_publisher(&dispatch)
-                || self.waits_for_order(&dispatch, start)
+                || is_behind_publisher
+                || self.connection.waits_for_order(&dispatch, args, &self.multi, &self.replies)
         };
         if must_wait {
             // Rewind before any side effect, and decode the command again when the earlier ones are answered.
-            (self.start, self.awaited) = (start, Some(self.replies.last_unanswered()));
+            self.input.seek(start);
+            self.awaited.begin(self.replies.last_unanswered());
             return None;
         }
         // Inside MULTI, some errors are queued too, because Redis reports them only at EXEC.
         let queued =
-            self.multi.as_ref().and_then(|_| dispatch.accepted()).filter(|spec| multi::is_queued(spec));
+            self.multi.transaction().and_then(|_| dispatch.accepted()).filter(|spec| multi::is_queued(spec));
         // Do the bookkeeping once per command. One that was put back has been through it already.
-        if !core::mem::take(&mut self.is_returned) {
+        if !self.next_command.take_returned() {
             if let Some(spec) = dispatch.executes() {
                 // Check the pause before any side effect, because a held command is decoded again.
                 let clients = &self.connection.clients;
@@ -286,25 +297,28 @@ impl Session {
                 }
                 self.connection.asked(spec);
                 if FlushTime::is_carried_by(spec.command as u16) {
-                    self.time_flush(spec, start);
+                    let (_, args) = self.input.command(start, database);
+                    self.flush = TimedFlush::new(spec, args, self.mode, &self.connection);
                 }
                 // Monitors see queued commands at EXEC, just before the EXEC itself.
                 if self.connection.clients.all().is_monitored() && queued.is_none() {
-                    self.show_command(spec, start, host);
+                    let args = self.input.args(start, database);
+                    self.connection.show_command(spec, args, self.multi.transaction_mut(), host);
                 }
             }
-            (self.is_silent, self.has_probed) = (self.connection.take_silence(), false);
+            self.is_silent = self.connection.take_silence();
+            self.next_command.end_probe();
             if self.connection.is_tracking() {
                 // A transaction that is bound to abort reads nothing, so its keys are not tracked. The command has no
                 // ticket yet; it will get the next one.
                 let is_dropped =
-                    queued.is_some() && self.multi.as_ref().is_some_and(|multi| multi.is_aborted);
+                    queued.is_some() && self.multi.transaction().is_some_and(|multi| multi.is_aborted);
                 let (spec, ticket) = (
                     dispatch.executes().filter(|_| !is_dropped),
                     self.replies.last_ticket().0.wrapping_add(1),
                 );
-                let args = Args::new(&self.decoder, &self.input[start..], database);
-                self.connection.record_reads(spec, args, self.multi.as_deref(), ticket);
+                let args = self.input.args(start, database);
+                self.connection.record_reads(spec, args, self.multi.transaction(), ticket);
             }
         }
         if let Some(spec) = queued {
@@ -314,7 +328,7 @@ impl Session {
         if needs_order {
             self.batch.require();
         }
-        let args = Args::new(&self.decoder, &self.input[start..], database);
+        let args = self.input.args(start, database);
         match dispatch {
             Dispatch::Host(spec, slots)
                 if spec.command.is_script()
@@ -328,10 +342,10 @@ impl Session {
             Dispatch::Host(spec, slots) if spec.command != Command::Watch => {
                 return Some(Next::Decoded(spec, slots));
             }
-            Dispatch::Host(watch, _) if self.multi.is_some() => {
+            Dispatch::Host(watch, _) if self.multi.is_open() => {
                 self.answer_at_once(watch, start, b"-ERR WATCH inside MULTI is not allowed\r\n");
             }
-            Dispatch::Host(watch, slots) => match self.watched.admit(args) {
+            Dispatch::Host(watch, slots) => match self.multi.admit_watch(args) {
                 Ok(()) => return Some(Next::Decoded(watch, slots)),
                 // `admit` has already marked the watched keys as incomplete, so the next EXEC will not run.
                 Err(error) => self.refuse(Some(watch), error),
@@ -339,12 +353,13 @@ impl Session {
             Dispatch::Transaction(spec) => return self.transact(spec, start, host).map(Next::Exec),
             Dispatch::MetaRequest(spec, write) => {
                 let ticket = self.expect(spec, start);
-                self.record_load(ticket, spec, &write);
-                self.record_deletion(ticket, &write, host);
+                let load = function::loaded_library(spec, &write).map(Pending::Load);
+                let pending = load.or_else(|| acl::deleted_users(&write, host).map(Pending::Deletion));
+                self.pending.extend(pending.map(|pending| (ticket, pending)));
                 self.audit(ticket, Event::of_change(&write, self.asked_ms(ticket)));
                 self.meta_request = Some((ticket, write));
                 // Later commands must see the change, so stop decoding until it is answered.
-                self.awaited = Some(ticket);
+                self.awaited.begin(ticket);
             }
             Dispatch::Reply(spec, reply) => self.answer_at_once(spec, start, reply),
             Dispatch::CrossSlot(spec) => self.reject(Some(spec), CROSSSLOT),
@@ -352,7 +367,7 @@ impl Session {
             Dispatch::Fails(spec, error) => self.refuse(Some(spec), &error),
             Dispatch::Error(spec, error) => self.reject(spec, &error),
             // No leader may count a client that is gone among the subscribers.
-            Dispatch::Connection(spec) if self.departed_us.is_some() && pubsub::is_subscription(spec) => {
+            Dispatch::Connection(spec) if self.ending.has_departed() && pubsub::is_subscription(spec) => {
                 self.close()
             }
             Dispatch::Connection(spec) if pubsub::is_hub_op(spec) => self.defer(spec, start),
@@ -363,12 +378,11 @@ impl Session {
                 self.defer_tracking(spec, start, host)
             }
             Dispatch::Connection(spec) => self.execute(spec, start, host),
-            Dispatch::Server(_) if self.multi.is_some() => {
+            Dispatch::Server(_) if self.multi.is_open() => {
                 self.reject(None, "ERR Command not allowed inside a transaction");
             }
             Dispatch::Server(ServerCommand::Shutdown) => {
-                self.start = self.input.len();
-                self.is_starved = true;
+                self.input.pass_rest();
                 self.shut_down();
             }
             Dispatch::Server(ServerCommand::ShutdownSave { mode, is_forced }) => {
@@ -381,7 +395,7 @@ impl Session {
             }
             Dispatch::Http => {
                 self.connection.warn_of_http();
-                self.is_disconnected = true;
+                self.ending.disconnect();
             }
         }
         None

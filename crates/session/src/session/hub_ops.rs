@@ -4,11 +4,12 @@
 //! announce `k` before it is written. Publications do not wait for each other. After any other hub operation, nothing
 //! is decoded until it is answered.
 
+use super::awaited::Awaited;
 use crate::commands::pubsub::{self, Message, Query, SequenceCounter};
 use crate::multi::transaction::Transaction;
-use crate::replies::CommandInfo;
-use crate::session::{Due, Pending};
-use crate::{Args, Session, Ticket};
+use crate::replies::{CommandInfo, ReplyQueue};
+use crate::session::{Due, NO_MAP, Pending};
+use crate::{Args, Host, Session, Ticket};
 use ringfort_resp::{CommandDecoder, CommandSpec, Limits};
 use ringfort_wire::hub::Topic;
 use std::collections::VecDeque;
@@ -55,6 +56,40 @@ pub(crate) struct HubOps {
     pub(crate) has_new_rights: bool,
 }
 
+impl HubOps {
+    /// The hub operation of a ticket, if it has not started.
+    pub(crate) fn queued(&self, ticket: Ticket) -> Option<&HubOp> {
+        let queue = &self.queue;
+        queue.binary_search_by_key(&ticket, |(queued, _)| *queued).ok().map(|i| &queue[i].1)
+    }
+
+    /// Stops decoding until the PUBLISH or SPUBLISH that started last is answered, and returns its ticket. A message may
+    /// then wait for that answer, because no RESET or HELLO can come in between.
+    ///
+    /// Returns `None` if it is answered, or if decoding already waits for a command that may be answered first.
+    #[inline]
+    pub(crate) fn await_publication(&self, replies: &ReplyQueue, awaited: &mut Awaited) -> Option<Ticket> {
+        let ticket = self.last_publication.filter(|ticket| !replies.is_answered(*ticket))?;
+        match awaited.ticket() {
+            Some(later) if ticket < later => {
+                self.queue.back().is_some_and(|(queued, _)| *queued == later).then_some(ticket)
+            }
+            _ => {
+                awaited.begin(ticket);
+                Some(ticket)
+            }
+        }
+    }
+
+    pub(crate) fn take_reset(&mut self) -> bool {
+        core::mem::take(&mut self.is_reset)
+    }
+
+    pub(super) fn free_buffer(&mut self) {
+        self.queue.shrink_to_fit();
+    }
+}
+
 impl Session {
     /// Whether the session must be [scheduled](crate::hub::Hub::schedule) at the hub.
     #[inline]
@@ -65,15 +100,9 @@ impl Session {
             || self.has_tracked()
     }
 
-    /// Decodes nothing more until the command that [`Session::next`] returned last, with this ticket, is answered. A
-    /// host calls this for a command that it executes in several steps, which later commands must not overtake.
-    pub fn await_reply(&mut self, ticket: Ticket) {
-        self.awaited = Some(ticket);
-    }
-
     /// Leaves the command that starts at `start` to the hub.
     pub(crate) fn defer(&mut self, spec: &'static CommandSpec, start: usize) {
-        let hub_op = pubsub::hub_op(spec, Args::new(&self.decoder, &self.input[start..], 0));
+        let hub_op = pubsub::hub_op(spec, self.input.args(start, 0));
         // Confirmations are pushes, which CLIENT REPLY does not drop.
         self.is_silent &= !pubsub::is_subscription(spec);
         let ticket = self.expect(spec, start);
@@ -95,7 +124,7 @@ impl Session {
         }
         // Publications are pipelined up to a limit. Any other operation stops decoding until it is answered.
         if !matches!(hub_op, HubOp::Publish(_)) || PUBLISHING_BYTES_MAX <= self.executing_bytes {
-            self.awaited = Some(ticket);
+            self.awaited.begin(ticket);
         }
         self.hub_ops.queue.push_back((ticket, hub_op));
     }
@@ -108,12 +137,6 @@ impl Session {
         self.executing_bytes += wrapped.len();
         self.count_held();
         self.follow_cross_slot();
-    }
-
-    /// The hub operation of a ticket, if it has not started.
-    pub(crate) fn queued_hub_op(&self, ticket: Ticket) -> Option<&HubOp> {
-        let queue = &self.hub_ops.queue;
-        queue.binary_search_by_key(&ticket, |(queued, _)| *queued).ok().map(|i| &queue[i].1)
     }
 
     /// Answers an EXEC whose `reply` lacks the replies of its hub operations, each of which belongs at an offset.
@@ -175,24 +198,9 @@ impl Session {
         queue.pop_front()
     }
 
-    /// Stops decoding until the PUBLISH or SPUBLISH that started last is answered, and returns its ticket. A message may
-    /// then wait for that answer, because no RESET or HELLO can come in between.
-    ///
-    /// Returns `None` if it is answered, or if decoding already waits for a command that may be answered first.
-    #[inline]
-    pub(crate) fn await_publication(&mut self) -> Option<Ticket> {
-        let ticket = self.hub_ops.last_publication.filter(|ticket| !self.replies.is_answered(*ticket))?;
-        match self.awaited {
-            Some(later) if ticket < later => {
-                self.hub_ops.queue.back().is_some_and(|(queued, _)| *queued == later).then_some(ticket)
-            }
-            _ => Some(*self.awaited.insert(ticket)),
-        }
-    }
-
     /// Releases the accounting for names, just before the hub answers the awaited operation.
     pub(crate) fn end_hub_op(&mut self, ticket: Ticket) {
-        if self.awaited == Some(ticket) {
+        if self.awaited.ticket() == Some(ticket) {
             self.executing_bytes -= core::mem::take(&mut self.hub_ops.name_bytes);
         }
     }
@@ -207,14 +215,10 @@ impl Session {
         self.set_subscriptions([0; 3]);
     }
 
-    pub(crate) fn take_reset(&mut self) -> bool {
-        core::mem::take(&mut self.hub_ops.is_reset)
-    }
-
     /// Marks the client as gone. Returns whether publications are still waiting for its writes, which are executed
     /// regardless.
     pub(crate) fn abandon(&mut self) -> bool {
-        self.is_disconnected = true;
+        self.ending.disconnect();
         let publishes = |multi: &Transaction| multi.publications().next().is_some();
         self.hub_ops.queue.iter().any(|(_, hub_op)| hub_op.publishes())
             || matches!(&self.due, Some(Due::Finish(_, multi, _)) if publishes(multi))
@@ -224,7 +228,18 @@ impl Session {
                 .any(|pending| matches!(pending, Pending::Exec(multi) if publishes(multi)))
     }
 
-    pub(crate) fn free_hub_ops(&mut self) {
-        self.hub_ops.queue.shrink_to_fit();
+    /// Leaves the CLIENT TRACKING ON that starts at `start` to the hub.
+    pub(crate) fn defer_tracking(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) {
+        let options = match host.map() {
+            None => Err(NO_MAP.to_owned()),
+            Some(_) => self.connection.tracking_options(self.input.args(start, 0)),
+        };
+        match options.and_then(|options| options.check(self.connection.cache.options()).map(|()| options)) {
+            Ok(options) => {
+                let ticket = self.expect(spec, start);
+                self.add_hub_op(ticket, HubOp::Track(options));
+            }
+            Err(error) => self.refuse(Some(spec), &error),
+        }
     }
 }

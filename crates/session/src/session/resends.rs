@@ -71,13 +71,13 @@ impl Session {
 
     #[inline]
     fn is_pipeline_answered(&self) -> bool {
-        self.replies.unanswered() == 0 && self.replies.output_bytes() == 0 && self.start == self.input.len()
+        self.replies.unanswered() == 0 && self.replies.output_bytes() == 0 && self.input.is_all_decoded()
     }
 
     /// Ends the connection. A library resends what is unanswered then, so a pipeline with writes gets its replies first.
     pub(crate) fn disconnect_after_writes(&mut self) {
         if self.replies.writes == 0 || self.is_pipeline_answered() {
-            self.is_disconnected = true;
+            self.ending.disconnect();
         } else {
             self.end_input();
         }
@@ -164,7 +164,7 @@ impl Session {
 
     /// Whether the input that has arrived may lead to a further write.
     fn may_decode_write(&self) -> bool {
-        let (input, mut start, mut args) = (&self.input[self.start..], 0, Vec::new());
+        let (input, mut start, mut args) = (self.input.undecoded(), 0, Vec::new());
         // Each error of a pipeline comes here, so only a short rest is worth searching.
         while input.len() < PIECE_BYTES_MIN
             && let Some(end) = split_whole(input, start, &mut args)
@@ -174,7 +174,7 @@ impl Session {
             start = end;
             args.clear();
         }
-        start < input.len() || self.multi.as_ref().is_some_and(|multi| !multi.is_aborted)
+        start < input.len() || self.multi.transaction().is_some_and(|multi| !multi.is_aborted)
     }
 
     /// Whether the client of a cluster port is about to give up on a pipeline with writes, as when the disks of a majority hang.
@@ -186,7 +186,7 @@ impl Session {
                 && self.awaits_partition(self.replies.first_ticket(), oldest.spec)
                 // Reads also wait for a client that does not take its replies.
                 && self.replies.output_bytes() == 0
-                && !self.room.is_limited
+                && !self.memory.is_limited()
                 && self.due.is_none()
                 // Ringfort's own tools resend nothing blindly.
                 && self.connection.import_mark == 0
@@ -206,7 +206,7 @@ impl Session {
     /// Whether nothing but a partition's reply ends a command. The hub and the meta group have deadlines of their own.
     fn awaits_partition(&self, ticket: Ticket, spec: &CommandSpec) -> bool {
         spec.scope != Scope::Connection
-            && self.blocked != Some(ticket)
-            && self.queued_hub_op(ticket).is_none()
+            && !self.awaited.is_blocking(ticket)
+            && self.hub_ops.queued(ticket).is_none()
     }
 }

@@ -117,7 +117,7 @@ impl Session {
     pub(crate) fn shut_down(&mut self) {
         // A client takes the end of its connection to mean that the ports are free, so the stopping proxy must close it.
         // Until then, wait for a ticket that is never issued, so that no later command runs.
-        self.awaited = Some(Ticket(self.replies.last_ticket().0.wrapping_add(1)));
+        self.awaited.begin(Ticket(self.replies.last_ticket().0.wrapping_add(1)));
         if let Some(Standalone { request_stop: Some(request_stop), .. }) =
             self.connection.clients.all().standalone.get()
         {
@@ -130,7 +130,7 @@ impl Session {
     /// The command waits in its own pause, so it is decoded a second time if the save fails.
     #[cold]
     pub(crate) fn save_and_shut_down(&mut self, mode: StopMode, is_forced: bool, start: usize) {
-        if core::mem::take(&mut self.awaits_final_save) {
+        if self.next_command.take_final_save() {
             return self.refuse(None, FAILED);
         }
         let clients = Arc::clone(self.connection.clients.all());
@@ -147,9 +147,8 @@ impl Session {
                 *request = Some(ShutdownRequest::new(Some(self.connection.record.id), mode, !is_forced));
             }
         }
-        self.start = start;
-        self.is_paused = true;
-        self.awaits_final_save = true;
+        self.input.seek(start);
+        self.next_command.pause_for_final_save();
         request_stop();
     }
 }

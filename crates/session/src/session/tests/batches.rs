@@ -170,10 +170,10 @@ fn commands_of_the_connection_and_of_the_hub_wait_for_the_batch() {
         assert_eq!(client.answer_last(OK), "set b", "{command}");
         let session = &client.session;
         let has_started =
-            session.has_hub_ops() || session.is_closing || session.protocol() != Protocol::Resp2;
+            session.has_hub_ops() || session.ending.is_closing() || session.protocol() != Protocol::Resp2;
         assert!(!has_started && session.connection.is_batched(), "{command}");
         assert_eq!(client.answer_last(OK), "", "{command}");
-        assert!(client.session.start == client.session.input.len(), "{command} is not decoded");
+        assert!(client.session.input.is_all_decoded(), "{command} is not decoded");
     }
 }
 
@@ -227,8 +227,8 @@ fn an_answered_batch_holds_no_memory() {
     let client = &mut Client::new();
     let value = "x".repeat(50_000);
     client.send(&format!("SET a {value};SET a {value};SET a {value}"));
-    assert!(client.session.counted >= 3 * value.len());
+    assert!(client.session.memory.counted() >= 3 * value.len());
     client.session.answer(client.taken[0], ones(3).as_bytes());
     client.output();
-    assert_eq!(client.session.counted, 0);
+    assert_eq!(client.session.memory.counted(), 0);
 }

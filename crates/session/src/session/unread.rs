@@ -8,8 +8,7 @@
 //! cannot be decoded is dismissed too.
 
 use crate::batch::BATCH_BYTES_MAX;
-use crate::clients::DisconnectReason;
-use crate::{OUTPUT_BYTES_MAX, OUTPUT_PAUSE_BYTES, Session, Ticket};
+use crate::{OUTPUT_PAUSE_BYTES, Session, Ticket};
 
 /// Bytes of unsent replies up to which a client that keeps writing has its commands executed.
 const UNREAD_BYTES_MAX: usize = 256 << 20;
@@ -28,7 +27,7 @@ const DROPPED: &str = "ERR too many unread replies, closing the connection: this
 
 /// Whether a client was making progress at the last check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Flow {
+pub(super) enum Flow {
     Moving,
     /// Client and session each wait for the other. `at` holds the oldest ticket and the unsent bytes; one of them
     /// changes when the client reads.
@@ -46,13 +45,13 @@ pub(crate) enum Flow {
 impl Session {
     /// Whether the session is closing and reads only to discard input, so that the client can get to its replies.
     pub fn drops_input(&self) -> bool {
-        self.is_closing && !self.output().is_empty()
+        self.ending.is_closing() && !self.output().is_empty()
     }
 
     /// Whether the session has ended with an error while the client may still be writing. The host must then go on
     /// discarding input after the last reply: closing would reset the connection before the client has read the error.
     pub fn is_dismissed(&self) -> bool {
-        matches!(self.flow, Flow::Dismissed { .. }) && !self.is_disconnected
+        matches!(self.flow, Flow::Dismissed { .. }) && !self.ending.is_disconnected()
     }
 
     pub(crate) fn mark_dismissed(&mut self) {
@@ -66,7 +65,7 @@ impl Session {
         self.drops_input()
             || self.is_blocked() && !self.has_hung_up()
             || self.reads_next_batch()
-            || self.is_backed_up() && self.input.len() - self.start < 2 * AHEAD_BYTES
+            || self.is_backed_up() && self.input.undecoded_bytes() < 2 * AHEAD_BYTES
     }
 
     /// Whether input collects while the session waits for the host. The next batch is then as large as it can be, and a failure
@@ -74,17 +73,17 @@ impl Session {
     pub fn reads_next_batch(&self) -> bool {
         self.connection.is_batched()
             && self.unanswered() != 0
-            && self.input.len() - self.start < BATCH_BYTES_MAX
+            && self.input.undecoded_bytes() < BATCH_BYTES_MAX
             && self.connection.is_authenticated()
-            && !(self.is_blocked() || self.room.is_limited)
-            && !(self.is_closing || self.is_disconnected || self.is_input_ended)
+            && !(self.is_blocked() || self.memory.is_limited())
+            && self.ending.expects_input()
     }
 
     /// Whether to execute although replies are piling up.
     #[inline(never)]
     pub(crate) fn executes_ahead(&self) -> bool {
         self.is_backed_up()
-            && AHEAD_BYTES <= self.input.len() - self.start
+            && AHEAD_BYTES <= self.input.undecoded_bytes()
             && self.replies.output_bytes() < UNREAD_BYTES_MAX
             && self.connection.clients.all().has_room_to_spare()
     }
@@ -92,7 +91,7 @@ impl Session {
     /// Whether the session [executes ahead](Self::executes_ahead), or has just done so and is reading more input.
     pub(crate) fn is_writing_ahead(&self) -> bool {
         self.is_backed_up()
-            && self.input.len() - self.start >= AHEAD_BYTES / 2
+            && self.input.undecoded_bytes() >= AHEAD_BYTES / 2
             && self.connection.clients.all().has_room_to_spare()
     }
 
@@ -101,28 +100,34 @@ impl Session {
     fn is_backed_up(&self) -> bool {
         OUTPUT_PAUSE_BYTES <= self.replies.output_bytes()
             && self.connection.is_authenticated()
-            && !self.is_disconnected
+            && !self.ending.is_disconnected()
     }
 
     /// Dismisses a client that has been deadlocked for [`DEADLOCK_US`], and disconnects a dismissed one that still
     /// reads nothing.
     pub(crate) fn dismiss_if_deadlocked(&mut self) {
         let (now_us, unsent) = (self.connection.clients.now_us(), self.replies.output_bytes());
-        let awaits_cluster =
-            self.unanswered() != 0 && !self.room.has_deferred_reads && !self.is_between_steps();
-        let waits_for_client = OUTPUT_PAUSE_BYTES <= unsent && !awaits_cluster && !self.is_paused;
+        let awaits_cluster = self.unanswered() != 0
+            && !self.memory.has_deferred_reads()
+            && !self.batch.is_between_steps(&self.replies);
+        let waits_for_client =
+            OUTPUT_PAUSE_BYTES <= unsent && !awaits_cluster && !self.next_command.is_paused();
         let here = (self.replies.first_ticket(), unsent);
         match self.flow {
             // Without unsent replies, the client waits for the answers to its earlier commands.
             Flow::Dismissed { since_us, unsent: then } if then == unsent && unsent != 0 => {
-                self.is_disconnected |= since_us + DISMISSED_US <= now_us
+                if since_us + DISMISSED_US <= now_us {
+                    self.ending.disconnect();
+                }
             }
             // The dismissed client is reading, so restart its timer.
             Flow::Dismissed { .. } => self.flow = Flow::Dismissed { since_us: now_us, unsent },
             // No deadlock while the session can still read, or once the client has finished writing.
-            _ if !waits_for_client || self.wants_input() || self.is_input_ended => self.flow = Flow::Moving,
+            _ if !waits_for_client || self.wants_input() || self.ending.is_input_ended() => {
+                self.flow = Flow::Moving
+            }
             // The deferred reads wait for the cluster or for memory, and not for the client.
-            _ if self.room.has_deferred_reads && self.executes_ahead() => self.flow = Flow::Moving,
+            _ if self.memory.has_deferred_reads() && self.executes_ahead() => self.flow = Flow::Moving,
             Flow::Stuck { since_us, at } if at == here => {
                 if since_us + DEADLOCK_US <= now_us {
                     self.dismiss(NOT_EXECUTED);
@@ -132,40 +137,18 @@ impl Session {
         }
     }
 
-    /// Records that the session holds `held` bytes, and enforces the limits for all clients and for this one.
-    #[inline(never)]
-    pub(crate) fn bound_held(&mut self, held: usize) {
-        if self.connection.clients.all().count_held(&mut self.counted, held) && !self.is_disconnected {
-            self.disconnect_for_memory();
-        } else if OUTPUT_BYTES_MAX < self.replies.output_bytes() + self.replies.waiting_bytes()
-            && !matches!(self.flow, Flow::Dismissed { .. })
-            && !self.has_pubsub_limit()
-        {
-            // Only this client's own limit is exceeded. It still gets the replies that are in order, followed by an
-            // error.
-            self.replies.drop_waiting();
-            self.dismiss(DROPPED);
-        }
-        self.update_limited();
-    }
-
-    /// Disconnects without an error: the memory is needed now, and no error can follow a half-sent reply.
-    pub(crate) fn disconnect_for_memory(&mut self) {
-        let (client, held) = (&self.connection.record.address.peer, self.counted);
-        tracing::warn!(%client, held, "clients use too much memory: disconnecting one that uses more than its share");
-        if self.has_pubsub_limit() {
-            self.disconnect_for(DisconnectReason::Slow);
-        }
-        (self.is_disconnected, self.start, self.input) = (true, 0, Vec::new());
-        self.divided = None;
-        self.replies.drop_all();
-        self.connection.clients.all().count_held(&mut self.counted, self.room.host_bytes);
-    }
-
     fn dismiss(&mut self, error: &str) {
         let (client, unsent) = (&self.connection.record.address.peer, self.replies.output_bytes());
         tracing::warn!(%client, unsent, "a client does not read its replies: its connection ends with an error");
         self.mark_dismissed();
         self.close_with(error);
+    }
+
+    /// Handles a client that exceeds only its own limit. It still gets the replies that are in order, followed by an error.
+    pub(super) fn dismiss_for_output(&mut self) {
+        if !matches!(self.flow, Flow::Dismissed { .. }) && !self.has_pubsub_limit() {
+            self.replies.drop_waiting();
+            self.dismiss(DROPPED);
+        }
     }
 }
