@@ -12,7 +12,8 @@
 mod forecast;
 
 use super::machine::parse;
-use super::raft::TICK_MS;
+use super::raft::{Raft, TICK_MS};
+use super::writes::Writes;
 use super::{Group, Machine, Ports};
 use crate::clock::Now;
 use forecast::Forecast;
@@ -51,48 +52,56 @@ impl Acceptance {
     }
 }
 
+impl Writes {
+    /// The slots with a write that this leader has answered, and that is not yet committed.
+    pub(super) fn uncommitted_accepted_slots(&self, raft: &Raft) -> impl Iterator<Item = u16> {
+        let slots = self.acceptance.iter().flat_map(|acceptance| &acceptance.by_slot);
+        slots.filter(|(_, entry)| entry.index > raft.commit_index()).map(|(slot, _)| *slot)
+    }
+
+    /// Whether a write that this leader has answered is not applied yet.
+    #[inline]
+    pub(super) fn has_accepted_writes(&self, raft: &Raft) -> bool {
+        self.acceptance.as_ref().is_some_and(|acceptance| acceptance.last.index > raft.applied_index())
+    }
+
+    /// The batch that must be applied before a read of `slots` is executed, so that it sees all accepted writes.
+    pub(super) fn accepted_batch_in(&self, raft: &Raft, slots: &[u16]) -> Option<u64> {
+        let acceptance = self.acceptance.as_ref()?;
+        // A read without slots looks at all keys, like SCAN, or is a follower's request for the index that it must apply.
+        let last = slots.iter().map(|slot| acceptance.last_in(*slot)).max().unwrap_or(acceptance.last);
+        (last.index > raft.applied_index()).then_some(last.batch)
+    }
+
+    /// Whether a marked write waits to be proposed.
+    pub(super) fn has_queued_acceptable_write(&self) -> bool {
+        let (Some(acceptance), Some(next)) = (&self.acceptance, self.queue.front()) else { return false };
+        next.number <= acceptance.marked_batch
+    }
+}
+
 impl Group {
     /// Like [`Group::accepted_index_in`], for all slots.
     #[cfg(test)]
     pub(crate) fn accepted_index(&self) -> u64 {
-        self.acceptance.as_ref().map_or(0, |acceptance| acceptance.last.index)
+        self.cx.writes.acceptance.as_ref().map_or(0, |acceptance| acceptance.last.index)
     }
 
     /// The highest log index of an entry with a write to `slot` that this leader has answered before its commit. It is 0
     /// or at most the applied index if no such write is outstanding.
     #[inline]
     pub(crate) fn accepted_index_in(&self, slot: u16) -> u64 {
-        self.acceptance.as_ref().map_or(0, |acceptance| acceptance.last_in(slot).index)
-    }
-
-    /// The slots with a write that this leader has answered, and that is not yet committed.
-    pub(super) fn uncommitted_accepted_slots(&self) -> impl Iterator<Item = u16> {
-        let slots = self.acceptance.iter().flat_map(|acceptance| &acceptance.by_slot);
-        slots.filter(|(_, entry)| entry.index > self.raft.commit_index()).map(|(slot, _)| *slot)
-    }
-
-    /// Whether a write that this leader has answered is not applied yet.
-    #[inline]
-    pub(super) fn has_accepted_writes(&self) -> bool {
-        self.acceptance.as_ref().is_some_and(|acceptance| acceptance.last.index > self.raft.applied_index())
-    }
-
-    /// The batch that must be applied before a read of `slots` is executed, so that it sees all accepted writes.
-    pub(super) fn accepted_batch_in(&self, slots: &[u16]) -> Option<u64> {
-        let acceptance = self.acceptance.as_ref()?;
-        // A read without slots looks at all keys, like SCAN, or is a follower's request for the index that it must apply.
-        let last = slots.iter().map(|slot| acceptance.last_in(*slot)).max().unwrap_or(acceptance.last);
-        (last.index > self.raft.applied_index()).then_some(last.batch)
+        self.cx.writes.acceptance.as_ref().map_or(0, |acceptance| acceptance.last_in(slot).index)
     }
 
     /// Notes that the write which was queued last is marked.
     pub(crate) fn note_acceptable_write(&mut self) {
         // A single replica is its own majority. The meta group's writes are JSON, whose letters look like the mark.
-        if self.raft.is_singleton() || !matches!(self.machine, Machine::Partition(_)) {
+        if self.cx.raft.is_singleton() || !matches!(self.cx.machine, Machine::Partition(_)) {
             return;
         }
-        let last_index = self.raft.last_index();
-        let acceptance = self.acceptance.get_or_insert_with(|| {
+        let last_index = self.cx.raft.last_index();
+        let acceptance = self.cx.writes.acceptance.get_or_insert_with(|| {
             Box::new(Acceptance {
                 forecast: Forecast::after(last_index),
                 last: AcceptedEntry::default(),
@@ -101,28 +110,25 @@ impl Group {
                 idle_ticks: 0,
             })
         });
-        (acceptance.marked_batch, acceptance.idle_ticks) = (self.queue.last_batch(), 0);
-    }
-
-    /// Whether a marked write waits to be proposed.
-    pub(super) fn has_queued_acceptable_write(&self) -> bool {
-        let (Some(acceptance), Some(next)) = (&self.acceptance, self.queue.front()) else { return false };
-        next.number <= acceptance.marked_batch
+        (acceptance.marked_batch, acceptance.idle_ticks) = (self.cx.writes.queue.last_batch(), 0);
     }
 
     /// Accepts the marked writes that are sure to succeed in the entry which was proposed last. `data` is that entry.
     #[inline(never)]
     pub(super) fn accept_writes(&mut self, data: &[u8], now: Now, ports: &mut impl Ports) {
-        let is_covered = self.is_lease_usable() && self.lease.covers(self.raft.term(), now.boot_us);
-        let (applied, growth) = (self.raft.applied_index(), self.growth_in_flight());
-        let (Some(acceptance), Some(proposed), Machine::Partition(machine), Ok(entry)) =
-            (&mut self.acceptance, self.inflight.back_mut(), &self.machine, Entry::decode(data))
-        else {
+        let is_covered = self.cx.is_lease_usable() && self.cx.lease.covers(self.cx.raft.term(), now.boot_us);
+        let (applied, growth) = (self.cx.raft.applied_index(), self.cx.writes.growth_in_flight());
+        let (Some(acceptance), Some(proposed), Machine::Partition(machine), Ok(entry)) = (
+            &mut self.cx.writes.acceptance,
+            self.cx.writes.inflight.back_mut(),
+            &self.cx.machine,
+            Entry::decode(data),
+        ) else {
             return;
         };
         let accepted = AcceptedEntry { index: proposed.index, batch: proposed.batch };
         // A sole copy has two voters while it moves. Under a node's lease, a lost write must not bring an old value back.
-        let may_accept = is_covered && !self.lease.is_limited();
+        let may_accept = is_covered && !self.cx.lease.is_limited();
         let mut forecast = acceptance.forecast.of_entry(machine, applied, proposed.index, growth);
         for (op, origin) in entry.ops().flatten().zip(&mut proposed.origins) {
             // The forecast must see every operation, also while nothing may be accepted.
@@ -144,13 +150,13 @@ impl Group {
     /// Lets time pass for a leader with marked writes. Returns whether it needs a round to renew its lease.
     #[inline]
     pub(crate) fn age_acceptance(&mut self, ticks: u64, now: Now) -> bool {
-        let Some(acceptance) = &mut self.acceptance else { return false };
-        let applied = self.raft.applied_index();
+        let Some(acceptance) = &mut self.cx.writes.acceptance else { return false };
+        let applied = self.cx.raft.applied_index();
         acceptance.by_slot.retain(|_, entry| entry.index > applied);
         acceptance.forecast.forget_applied(applied);
         acceptance.idle_ticks += ticks;
         if acceptance.idle_ticks > IDLE_TICKS && acceptance.last.index <= applied {
-            self.acceptance = None;
+            self.cx.writes.acceptance = None;
             return false;
         }
         self.reads.is_used = true;

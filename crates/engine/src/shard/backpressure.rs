@@ -21,8 +21,8 @@ const EXAMINED_MAX: usize = 64;
 impl Group {
     /// About the most bytes that an encoded write would return from its keys now; 0 if the whole partition is small.
     pub(crate) fn returnable_bytes(&self, command: &[u8]) -> usize {
-        let is_large = |store: &&Store| store.logical_bytes() > self.limits.large_reply_bytes as u64;
-        let Some(store) = self.store().filter(is_large) else { return 0 };
+        let is_large = |store: &&Store| store.logical_bytes() > self.cx.limits.large_reply_bytes as u64;
+        let Some(store) = self.cx.store().filter(is_large) else { return 0 };
         if command.starts_with(&(Command::Exec as u16).to_le_bytes())
             && let Some((_, _, args)) = parse(command)
             && let [_, commands] = args[..]
@@ -35,16 +35,16 @@ impl Group {
 
     /// The number of the batch that holds the write which was queued last.
     pub(crate) fn last_batch(&self) -> u64 {
-        self.queue.last_batch()
+        self.cx.writes.queue.last_batch()
     }
 
     /// Whether applying has paused in front of a write, or inside one, whose link still has no room for its reply.
     pub(crate) fn waits_for_link(&self, ports: &impl Ports) -> bool {
-        let turns = &self.long.turns;
+        let turns = &self.cx.long.turns;
         if let Some(id) = turns.waits_to_answer {
             return self.transactions.waiting.get(&id).is_some_and(|origin| ports.is_congested(*origin));
         }
-        turns.waits_for_link.zip(self.inflight.front()).is_some_and(|(position, entry)| {
+        turns.waits_for_link.zip(self.cx.writes.inflight.front()).is_some_and(|(position, entry)| {
             entry.origins.get(position).is_some_and(|&origin| must_wait(turns, position, origin, ports))
         })
     }

@@ -86,7 +86,7 @@ impl Group {
     #[inline]
     pub(super) fn has_uncompared_entries(&self) -> bool {
         let Comparison { earlier_index, compared_index, .. } = self.divergence.comparison;
-        compared_index < earlier_index.min(self.raft.applied_index())
+        compared_index < earlier_index.min(self.cx.raft.applied_index())
     }
 
     /// Whether a message must be dropped, because its sender contradicts what this replica has committed.
@@ -95,7 +95,7 @@ impl Group {
         // A leader of an older term proves nothing, because its entries may have been replaced since. Its message must still
         // reach Raft, which answers with the newer term. Otherwise a diverged replica with the highest term would never get a
         // leader to compare itself with.
-        if leader.is_some_and(|(_, term)| term < self.raft.term()) {
+        if leader.is_some_and(|(_, term)| term < self.cx.raft.term()) {
             return false;
         }
         if let Some(ignored) = &mut self.divergence.ignored {
@@ -112,7 +112,7 @@ impl Group {
             self.refresh_fingerprint();
         }
         let is_contradicted = message.fingerprint().is_some_and(|other| self.differs_from(other))
-            || leader.is_some() && self.raft.contradicts_committed(message);
+            || leader.is_some() && self.cx.raft.contradicts_committed(message);
         if is_contradicted {
             self.record_contradiction(message.from(), leader);
         } else if leader.is_some() {
@@ -123,12 +123,16 @@ impl Group {
 
     /// The replica id and the term of the leader that this replica follows.
     fn followed_leader(&self) -> Option<(u64, u64)> {
-        self.raft.leader().filter(|_| !self.raft.is_leader()).map(|leader| (leader, self.raft.term()))
+        self.cx
+            .raft
+            .leader()
+            .filter(|_| !self.cx.raft.is_leader())
+            .map(|leader| (leader, self.cx.raft.term()))
     }
 
     fn restart_comparison(&mut self) {
         self.divergence.comparison =
-            Comparison { earlier_index: self.raft.last_index(), ..Comparison::default() };
+            Comparison { earlier_index: self.cx.raft.last_index(), ..Comparison::default() };
     }
 
     /// Records how much is proved by a leader's message that has not contradicted this replica.
@@ -139,7 +143,7 @@ impl Group {
         if !message.is_heartbeat() {
             return;
         }
-        let applied = self.raft.applied_index();
+        let applied = self.cx.raft.applied_index();
         let comparison = &mut self.divergence.comparison;
         match message.fingerprint() {
             // The oldest fingerprint is kept, because a follower under load may never reach the newest one.
@@ -152,7 +156,7 @@ impl Group {
 
     /// Compares the leader's fingerprint that was ahead of this follower, once the follower has applied as far.
     fn compare_pending(&mut self) {
-        let applied = self.raft.applied_index();
+        let applied = self.cx.raft.applied_index();
         let Some(other) = self.divergence.comparison.pending.take_if(|other| other.index <= applied) else {
             return;
         };
@@ -168,9 +172,9 @@ impl Group {
     #[cold]
     fn record_contradiction(&mut self, from: u64, leader: Option<(u64, u64)>) {
         if !std::mem::replace(&mut self.divergence.was_contradicted, true) {
-            let other = self.node_of(from).map_or("", |node| &node.0);
+            let other = self.cx.node_of(from).map_or("", |node| &node.0);
             ringfort_net::event!(WARN,
-                group = %self.id, other,
+                group = %self.cx.id, other,
                 "another node has committed other entries than this one; they cannot form a majority together"
             );
         }
@@ -180,24 +184,25 @@ impl Group {
             // A read may still wait for an index that this leader has confirmed.
             self.restart_comparison();
             // Without a leader, this replica asks for no further read index, and the fast path takes no entry.
-            self.raft.forget_leader(term);
+            self.cx.raft.forget_leader(term);
             // The leader's lease may still rely on an earlier answer.
-            self.raft.withhold_vote();
+            self.cx.raft.withhold_vote();
         }
     }
 
     fn differs_from(&self, other: Fingerprint) -> bool {
-        other != self.raft.fingerprint() && self.fingerprint_at(other.index).is_some_and(|own| own != other)
+        other != self.cx.raft.fingerprint()
+            && self.fingerprint_at(other.index).is_some_and(|own| own != other)
     }
 
     /// Returns `None` if this replica has not applied the entry at `index`, or no longer knows its state there.
     fn fingerprint_at(&self, index: u64) -> Option<Fingerprint> {
-        let applied = self.raft.applied_index();
+        let applied = self.cx.raft.applied_index();
         // While a snapshot is being installed, the state is ahead of the applied index.
         if applied < index || self.unpersisted.has_snapshot() {
             return None;
         }
-        let digest = match &self.machine {
+        let digest = match &self.cx.machine {
             Machine::Partition(machine) => machine.history().digest_at(index),
             Machine::Meta(machine) if index == applied => machine.map().map(digest_of_map),
             Machine::Meta(_) => return self.divergence.maps.iter().rfind(|map| map.index == index).copied(),
@@ -208,7 +213,7 @@ impl Group {
     /// In the meta group, remembers the state after the entry at `index`, which has just been applied.
     #[inline]
     pub(super) fn remember_map(&mut self, index: u64) {
-        if let Machine::Meta(machine) = &self.machine
+        if let Machine::Meta(machine) = &self.cx.machine
             && let Some(map) = machine.map()
         {
             let maps = &mut self.divergence.maps;
@@ -231,17 +236,17 @@ impl Group {
         divergence.fingerprint_ticks = divergence.fingerprint_ticks.saturating_sub(ticks);
         // An election needs a current fingerprint, above all after the replay at a start. So does a heartbeat, for which the
         // reads of a new follower wait.
-        let is_needed = self.raft.leader().is_none() || is_beat && self.raft.is_leader();
+        let is_needed = self.cx.raft.leader().is_none() || is_beat && self.cx.raft.is_leader();
         if is_needed || divergence.fingerprint_ticks == 0 {
             self.refresh_fingerprint();
         }
     }
 
     fn refresh_fingerprint(&mut self) {
-        let applied = self.raft.applied_index();
-        if applied != self.raft.fingerprint().index {
+        let applied = self.cx.raft.applied_index();
+        if applied != self.cx.raft.fingerprint().index {
             self.divergence.fingerprint_ticks = FINGERPRINT_TICKS;
-            self.raft.set_fingerprint(self.fingerprint_at(applied).unwrap_or_default());
+            self.cx.raft.set_fingerprint(self.fingerprint_at(applied).unwrap_or_default());
         }
     }
 }

@@ -67,8 +67,8 @@ pub(super) struct Deletions {
 impl Group {
     /// Requests a small batch of deletions in the next entry, if any key may have expired.
     pub fn expire(&mut self, now: Now) {
-        self.follow_time(now);
-        if self.raft.is_leader() && self.expired_time_ms(now).is_some() {
+        self.cx.follow_time(now);
+        if self.cx.raft.is_leader() && self.expired_time_ms(now).is_some() {
             self.expiry.allowed = self.expiry.allowed.max(self.small_batch_len());
         } else {
             // Writes may wait for keys that only a `Try` had created. No entry would end that wait.
@@ -78,7 +78,7 @@ impl Group {
 
     /// Like [`Group::expire`], between two of its calls. Building the next entry checks whether any key has expired.
     pub(super) fn request_expiry_search(&mut self) {
-        if self.store().is_some_and(|store| store.may_have_expired(u64::MAX)) {
+        if self.cx.store().is_some_and(|store| store.may_have_expired(u64::MAX)) {
             self.expiry.allowed = self.expiry.allowed.max(self.small_batch_len());
         }
     }
@@ -107,7 +107,7 @@ impl Group {
     /// Whether the oldest queued writes had to wait, and nothing has been applied since.
     #[inline]
     pub(super) fn are_writes_held(&self) -> bool {
-        self.expiry.held_at.is_some_and(|index| index == self.raft.applied_index())
+        self.expiry.held_at.is_some_and(|index| index == self.cx.raft.applied_index())
     }
 
     /// Whether a search was asked for and can be made now.
@@ -120,7 +120,7 @@ impl Group {
     /// writes may follow them. Returns `None` if nothing has expired.
     #[inline]
     pub(super) fn prepare_expiry(&mut self, now: Now, change: &mut Change) -> Option<Deletions> {
-        if self.is_time_ahead(now)
+        if self.cx.is_time_ahead(now)
             && let Some(deletions) = self.prepare_return(now, change)
         {
             return Some(deletions);
@@ -130,14 +130,15 @@ impl Group {
             return None;
         };
         let builder = self.search(now_ms, change);
-        let holds_writes = self.queue.front().is_some_and(|writes| self.must_wait(writes, now_ms, change));
-        self.expiry.held_at = holds_writes.then(|| self.raft.applied_index());
+        let holds_writes =
+            self.cx.writes.queue.front().is_some_and(|writes| self.must_wait(writes, now_ms, change));
+        self.expiry.held_at = holds_writes.then(|| self.cx.raft.applied_index());
         Some(Deletions { builder, holds_writes })
     }
 
     /// Makes the queued writes wait, and lets the operations of `builder` go alone.
     pub(super) fn hold_writes_behind(&mut self, builder: EntryBuilder) -> Deletions {
-        self.expiry.held_at = Some(self.raft.applied_index());
+        self.expiry.held_at = Some(self.cx.raft.applied_index());
         Deletions { builder, holds_writes: true }
     }
 
@@ -145,7 +146,9 @@ impl Group {
     /// are applied, whose keys may already have expired but cannot be found by a search yet.
     #[inline]
     pub(super) fn awaits_large_writes(&self, writes: &Batch) -> bool {
-        let Some(store) = self.store().filter(|_| !self.inflight.is_empty()) else { return false };
+        let Some(store) = self.cx.store().filter(|_| !self.cx.writes.inflight.is_empty()) else {
+            return false;
+        };
         let (quota, bytes) = (self.quota_bytes(), self.bytes_after_inflight(store));
         quota != 0
             && bytes - store.logical_bytes() > quota / UNSEEN_PARTS_PER_QUOTA
@@ -155,21 +158,23 @@ impl Group {
     /// The partition's time, if a key or field may have expired by then.
     #[inline]
     fn expired_time_ms(&self, now: Now) -> Option<u64> {
-        let Machine::Partition(machine) = &self.machine else { return None };
-        let now_ms = self.time_ms(now);
+        let Machine::Partition(machine) = &self.cx.machine else { return None };
+        let now_ms = self.cx.time_ms(now);
         machine.store().may_have_expired(now_ms).then_some(now_ms)
     }
 
     /// Whether a search is possible now. It would find the keys of a batch in flight again, and must not see a partly
     /// applied entry.
     fn can_search(&self) -> bool {
-        self.expiry.batch_index <= self.raft.applied_index() && !self.is_busy()
+        self.expiry.batch_index <= self.cx.raft.applied_index() && !self.cx.long.is_busy()
     }
 
     /// Searches for a batch if one is allowed or the next writes need one, and returns its operations.
     pub(super) fn search(&mut self, now_ms: u64, change: &mut Change) -> EntryBuilder {
         let mut builder = EntryBuilder::default();
-        let (true, Machine::Partition(machine)) = (self.can_search(), &self.machine) else { return builder };
+        let (true, Machine::Partition(machine)) = (self.can_search(), &self.cx.machine) else {
+            return builder;
+        };
         let len = std::mem::take(&mut self.expiry.allowed).max(self.batch_len_for_writes());
         if len == 0 {
             return builder;
@@ -187,7 +192,7 @@ impl Group {
         self.expiry.behind_since =
             batch.has_more.then(|| self.expiry.behind_since.unwrap_or_else(|| balance(store)));
         if !batch.keys.is_empty() {
-            self.expiry.batch_index = self.raft.last_index() + 1;
+            self.expiry.batch_index = self.cx.raft.last_index() + 1;
         }
         if evicting(machine).is_some() {
             self.memory.exclude(&batch.keys, change);
@@ -201,7 +206,7 @@ impl Group {
     fn batch_len_for_writes(&self) -> usize {
         // Writes that wait behind a backlog have already had their batch. Another would bypass the worker's limit on
         // full batches.
-        let writes = self.queue.front().filter(|_| !self.has_writes_behind_expiry());
+        let writes = self.cx.writes.queue.front().filter(|_| !self.has_writes_behind_expiry());
         writes.filter(|writes| self.is_quota_near(writes)).map_or(0, |writes| {
             (self.small_batch_len() + DELETIONS_PER_EXPIRY * writes.origins.len()).min(self.full_batch_len())
         })
@@ -209,7 +214,7 @@ impl Group {
 
     /// Whether `writes` must wait for more deletions than those in `change`.
     fn must_wait(&self, writes: &Batch, now_ms: u64, change: &mut Change) -> bool {
-        let Some(store) = self.store() else { return false };
+        let Some(store) = self.cx.store() else { return false };
         match self.expiry.behind_since {
             Some(start) if balance(store) - start > self.full_batch_len() as i64 => return true,
             Some(_) => {}
@@ -228,7 +233,7 @@ impl Group {
 
     /// A cheap estimate of whether `writes` may exceed the quota. It errs towards `true`.
     fn is_quota_near(&self, writes: &Batch) -> bool {
-        let Machine::Partition(machine) = &self.machine else { return false };
+        let Machine::Partition(machine) = &self.cx.machine else { return false };
         let (store, quota) = (machine.store(), self.quota_bytes());
         let growth = rough_growth(writes.builder.bytes_len() as u64) + script_growth(quota);
         // Under eviction the answer is always yes: it makes room for all that a command can add, and a short COPY can
@@ -238,17 +243,47 @@ impl Group {
 
     /// The logical bytes once the writes in flight are applied, ignoring what those entries delete.
     fn bytes_after_inflight(&self, store: &Store) -> u64 {
-        store.logical_bytes() + self.inflight.iter().map(|entry| entry.change.estimated_growth()).sum::<u64>()
+        store.logical_bytes()
+            + self.cx.writes.inflight.iter().map(|entry| entry.change.estimated_growth()).sum::<u64>()
     }
 
     /// Size of a full batch. It scales with the slices of long commands, so that the simulator's small limits make
     /// expiry fall behind too.
     fn full_batch_len(&self) -> usize {
-        self.limits.turn_steps.saturating_mul(2).clamp(2, FULL_BATCH_MAX)
+        self.cx.limits.turn_steps.saturating_mul(2).clamp(2, FULL_BATCH_MAX)
     }
 
     fn small_batch_len(&self) -> usize {
         self.full_batch_len().div_ceil(SMALL_BATCHES_PER_FULL)
+    }
+
+    /// Chooses the next entry of a partition whose time is ahead: deletions, the return, or nothing yet. Returns `None` if
+    /// the log time needs no return.
+    #[cold]
+    pub(super) fn prepare_return(&mut self, now: Now, change: &mut Change) -> Option<Deletions> {
+        let log_time_ms = self.cx.log_time_ms();
+        let may_have_expired =
+            |group: &Self| group.store().is_some_and(|it| it.may_have_expired(log_time_ms));
+        let mut builder = EntryBuilder::default();
+        if self.cx.raft.is_own_term_applied() && may_have_expired(self) {
+            self.request_expiry_search();
+            builder = self.search(log_time_ms, change);
+        } else {
+            self.expiry = Expiry::default();
+        }
+        // An entry in flight could still raise the log time, or create a key that has expired by then.
+        let is_settled = self.cx.raft.is_own_term_applied()
+            && self.cx.writes.inflight.is_empty()
+            && !self.cx.long.is_busy();
+        if is_settled && builder.is_empty() && !may_have_expired(self) {
+            self.cx.floor = super::time::Floor::NONE;
+            if !self.cx.is_time_ahead(now) {
+                return None;
+            }
+            let op = Op { kind: OpKind::TimeReturn, database: 0, session: 0, seq: 0, acked: 0, body: &[] };
+            builder.push(&op);
+        }
+        Some(self.hold_writes_behind(builder))
     }
 }
 

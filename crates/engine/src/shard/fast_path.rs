@@ -31,31 +31,34 @@ impl Group {
     /// Whether this replica holds the lease at `now`, and has fully applied all committed entries.
     #[inline]
     fn can_use_fast_path(&mut self, now: Now) -> bool {
-        self.raft.is_leader() && self.is_covered(now.boot_us) && !self.is_trying() && !self.is_sealed()
+        self.cx.raft.is_leader()
+            && self.is_covered(now.boot_us)
+            && !self.cx.long.is_trying()
+            && !self.cx.is_sealed()
     }
 
     /// Whether the writes that `read` must see are applied, and no earlier read could still be re-executed and see a
     /// newer state.
     #[inline]
     pub(crate) fn has_applied_before(&self, read: &Submission<'_>) -> bool {
-        matches!(&self.machine, Machine::Partition(machine) if machine.is_applied(read.session, read.seq))
+        matches!(&self.cx.machine, Machine::Partition(machine) if machine.is_applied(read.session, read.seq))
             && !self.reads.has_unfinished
-            && (!read.is_after_queued || self.is_batch_done(self.queue.last_batch()))
+            && (!read.is_after_queued || self.cx.writes.is_batch_done(self.cx.writes.queue.last_batch()))
     }
 
     /// The version of one key at `now`; `None` for the meta group.
     #[inline]
     pub(crate) fn version_at(&self, location: KeyLocation, key: &[u8], now: Now) -> Option<Version> {
-        let Machine::Partition(machine) = &self.machine else { return None };
-        Some(machine.version_at(location, key, self.time_ms(now)))
+        let Machine::Partition(machine) = &self.cx.machine else { return None };
+        Some(machine.version_at(location, key, self.cx.time_ms(now)))
     }
 
     /// The index at which a read would run now.
     #[inline]
     pub(crate) fn readable_index(&self) -> u64 {
-        match &self.machine {
+        match &self.cx.machine {
             // The rest of a long entry may still change a key.
-            Machine::Partition(machine) => machine.index().min(self.raft.applied_index()),
+            Machine::Partition(machine) => machine.index().min(self.cx.raft.applied_index()),
             Machine::Meta(_) => 0,
         }
     }
@@ -71,11 +74,11 @@ impl Group {
         reply: &mut ReplyWriter<'_>,
         executed: &mut ExecutedReads,
     ) -> bool {
-        if !self.can_use_fast_path(now) || !self.read_at_once(read, self.time_ms(now), reply, executed) {
+        if !self.can_use_fast_path(now) || !self.read_at_once(read, self.cx.time_ms(now), reply, executed) {
             return false;
         }
         self.reads.is_used = true;
-        self.counters.lease_reads += 1;
+        self.cx.counters.lease_reads += 1;
         true
     }
 
@@ -90,9 +93,9 @@ impl Group {
         executed: &mut ExecutedReads,
     ) -> bool {
         let FastRead { command, mut args, spot: location, room } = read;
-        let Machine::Partition(machine) = &self.machine else { return false };
+        let Machine::Partition(machine) = &self.cx.machine else { return false };
         // The location tells the slot only if it is that of a key.
-        let waits = self.slot_waits(|machine| match command.spec().keys.first {
+        let waits = self.cx.slot_waits(|machine| match command.spec().keys.first {
             1 => SmallVec::from_buf([machine.store().slot_at(location)]),
             _ => SmallVec::new(),
         });
@@ -105,18 +108,18 @@ impl Group {
             && args.len() == 1
             && let Some(key) = args.next()
         {
-            store.get_at(location, key, now_ms, self.limits.large_reply_bytes, reply)
+            store.get_at(location, key, now_ms, self.cx.limits.large_reply_bytes, reply)
         } else {
             let context =
-                ReadContext { now_ms, is_use: true, is_replica: false, steps: self.limits.turn_steps };
+                ReadContext { now_ms, is_use: true, is_replica: false, steps: self.cx.limits.turn_steps };
             let is_read = if command == Command::Unchanged {
                 let mut expired = Vec::new();
                 machine.read_unchanged(args.nth(1).unwrap_or_default(), &context, reply, &mut expired);
-                expired.is_empty() && !self.refuses_writes()
+                expired.is_empty() && !self.cx.writes.are_refused()
             } else {
                 store.read_at(location, &context, command, &args.collect::<Args<'_>>(), reply)
             };
-            is_read && !self.has_hidden_unlogged_expiry(now_ms)
+            is_read && !self.cx.has_hidden_unlogged_expiry(now_ms)
         };
         let bytes = reply.len() - start;
         executed.count(store.take_spent() + bytes / BYTES_PER_STEP);

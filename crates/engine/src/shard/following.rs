@@ -3,26 +3,23 @@
 //! An import does the same through its proxy, because it must know when all partitions have the set. The leaders do it for
 //! a promotion without an import, and for a partition that has lost the end of its log.
 
-use super::{Group, Machine, Origin};
+use super::{Group, Machine};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::entry::{Op, OpKind};
+use ringfort_wire::entry::OpKind;
 
 impl Group {
     /// Proposes the map's following databases if they are newer than the partition's. Level-triggered: call it periodically.
     pub(crate) fn follow_imports(&mut self, map: &ClusterMap) {
         let following = map.following();
-        let Machine::Partition(machine) = &self.machine else { return };
+        let Machine::Partition(machine) = &self.cx.machine else { return };
         // A proposal that is applied may still wait for a held slot.
         let is_proposed =
-            || !self.is_batch_done(self.following_batch) || machine.queues().has_waiting_follow();
-        if following.version() > machine.following_version() && self.raft.is_leader() && !is_proposed() {
+            || !self.cx.writes.is_batch_done(self.following_batch) || machine.queues().has_waiting_follow();
+        if following.version() > machine.following_version() && self.cx.raft.is_leader() && !is_proposed() {
             // The state's own level is that of its last entry, so it lags in a partition that is new or idle.
             let body = following.encode_command();
-            self.push(
-                Origin::None,
-                &Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &body },
-            );
-            self.following_batch = self.queue.last_batch();
+            self.cx.push_own(OpKind::Command, &body);
+            self.following_batch = self.cx.writes.queue.last_batch();
         }
     }
 }

@@ -3,9 +3,9 @@
 
 use super::machine::parse;
 use super::machine::script::libraries::encode_after;
-use super::{Group, Machine, Origin};
+use super::{Group, Machine};
 use ringfort_resp::{Command, Protocol};
-use ringfort_wire::entry::{Op, OpKind};
+use ringfort_wire::entry::OpKind;
 use ringfort_wire::functions::Functions;
 use ringfort_wire::request::{CommandBody, Status};
 use ringfort_wire::transaction::Commands;
@@ -54,30 +54,30 @@ impl Group {
         functions: &Functions,
         allowance: &mut Allowance,
     ) -> Result<bool, Status<'_>> {
-        let (Some(needed), Machine::Partition(machine)) = (needed_version(command), &self.machine) else {
+        let (Some(needed), Machine::Partition(machine)) = (needed_version(command), &self.cx.machine) else {
             return Ok(false);
         };
         let (kept, (proposed, batch)) = (machine.functions_version(), self.scripts.proposed_functions);
         if needed <= kept {
             return Ok(false);
         }
-        if !self.raft.is_leader() {
-            return Err(Status::NotLeader(self.leader_hint()));
+        if !self.cx.raft.is_leader() {
+            return Err(Status::NotLeader(self.cx.leader_hint()));
         }
-        if needed <= proposed && !self.is_batch_done(batch) {
+        if needed <= proposed && !self.cx.writes.is_batch_done(batch) {
             return Ok(true);
         }
         // The sender must retry if this node's map is older than its own, or there is no room to log the libraries now.
-        if functions.version < needed || allowance.0 == 0 || self.limits.queue_bytes < self.queue.bytes() {
+        if functions.version < needed
+            || allowance.0 == 0
+            || self.cx.limits.queue_bytes < self.cx.writes.queue.bytes()
+        {
             return Err(Status::Busy);
         }
         let (mut body, args) = (Vec::new(), [encode_after(functions, kept)]);
         CommandBody::encode(&mut body, Command::FunctionKeep as u16, Protocol::Resp2, args.iter());
-        self.push(
-            Origin::None,
-            &Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &body },
-        );
-        self.scripts.proposed_functions = (functions.version, self.queue.last_batch());
+        self.cx.push_own(OpKind::Command, &body);
+        self.scripts.proposed_functions = (functions.version, self.cx.writes.queue.last_batch());
         allowance.0 = allowance.0.saturating_sub(body.len());
         Ok(true)
     }

@@ -3,8 +3,8 @@
 
 use super::fitness::{Fitness, SlowPredecessors};
 use super::memory::Change;
-use super::raft::{Follower, Raft, TICK_MS};
-use super::{Access, Group, Origin, Ports};
+use super::raft::{Raft, TICK_MS};
+use super::{Access, Context, Group, Origin, Ports};
 use core::cmp::Reverse;
 use ringfort_cluster::meta::leaders::Tier;
 use ringfort_wire::request::Status;
@@ -30,8 +30,6 @@ pub(super) struct Leadership {
     retry_ticks: u64,
     /// The most recent known leader; 0 if there has been none.
     known_leader: u64,
-    /// Target of the current leadership transfer. Clients are redirected there until the new leader is known.
-    transferee: Option<u64>,
     /// Ticks for which a leader that has handed over still expects to apply its entries in flight.
     handed_over_ticks: u64,
     /// Ticks for which this leader's disk has counted as stalling.
@@ -64,15 +62,9 @@ impl Leadership {
         self.known_leader
     }
 
-    #[inline]
-    pub(super) fn transferee(&self) -> Option<u64> {
-        self.transferee
-    }
-
-    /// Records that `leader` leads. If that is news, ends the transfer and returns the leader that was known before.
+    /// Records that `leader` leads. If that is news, returns the leader that was known before.
     pub(super) fn follow(&mut self, leader: u64) -> Option<u64> {
         (leader != self.known_leader).then(|| {
-            self.transferee = None;
             self.slow_predecessors = SlowPredecessors::after(self.known_leader);
             std::mem::replace(&mut self.known_leader, leader)
         })
@@ -98,10 +90,10 @@ impl Leadership {
 
     /// Lets time pass for a transfer. Returns whether a former leader may have writes that stayed in flight.
     #[inline]
-    pub(super) fn age_transfer(&mut self, ticks: u64, raft: &Raft) -> bool {
-        if raft.is_leader() {
-            if !raft.is_transferring() {
-                self.transferee = None; // the transfer has timed out
+    pub(super) fn age_transfer(&mut self, cx: &mut Context, ticks: u64) -> bool {
+        if cx.raft.is_leader() {
+            if !cx.raft.is_transferring() {
+                cx.transferee = None; // the transfer has timed out
             }
             return false;
         }
@@ -123,30 +115,23 @@ impl Group {
     /// Sets the fitness of this replica's node.
     pub(crate) fn set_fitness(&mut self, of_node: Fitness) {
         let follows_drained =
-            || !self.raft.is_leader() && self.leadership.is_drained(self.leadership.known_leader);
+            || !self.cx.raft.is_leader() && self.leadership.is_drained(self.leadership.known_leader);
         let fitness = match of_node {
-            _ if !self.knows_time() || !self.has_level_to_lead() => Fitness::Starting,
-            _ if self.is_lagging() => Fitness::CannotWrite,
+            _ if !self.cx.knows_time() || !self.cx.has_level_to_lead() => Fitness::Starting,
+            _ if self.cx.long.is_lagging(&self.cx.raft) => Fitness::CannotWrite,
             // A drained leader hands over only to a fit replica, and slowness must not hold up a drain.
-            Fitness::Slow if follows_drained() && !self.leadership.is_drained(self.raft.replica()) => {
+            Fitness::Slow if follows_drained() && !self.leadership.is_drained(self.cx.raft.replica()) => {
                 Fitness::NearlySlow
             }
             other => other,
         };
-        self.raft.set_fitness(fitness);
+        self.cx.raft.set_fitness(fitness);
     }
 
     /// Lets a slow leader stay while its node loses no time. After a stall of all nodes, the first to recover would otherwise
     /// get all leaders.
     pub(crate) fn set_recovering(&mut self, is_recovering: bool) {
         self.leadership.is_recovering = is_recovering;
-    }
-
-    /// Whether a follower is a voter that responds, needs no snapshot, and is close to the end of the log.
-    pub(super) fn could_lead(&self, follower: &Follower) -> bool {
-        let last = self.raft.last_index();
-        let is_near = last.saturating_sub(self.limits.behind) <= follower.match_index;
-        follower.is_voter && follower.is_active && follower.is_replicating && is_near
     }
 
     /// Starts a leadership transfer to `replica`, or to the best follower if `None`. Returns whether one started.
@@ -164,8 +149,8 @@ impl Group {
     pub(crate) fn hand_over(&mut self) -> bool {
         // The followers may be stopping too, before the next heartbeat. Their folders should show the last writes as
         // committed.
-        for follower in self.raft.followers().iter().filter(|follower| follower.is_replicating) {
-            self.raft.send_commit(follower.replica);
+        for follower in self.cx.raft.followers().iter().filter(|follower| follower.is_replicating) {
+            self.cx.raft.send_commit(follower.replica);
         }
         self.transfer_now(|_, _| true)
     }
@@ -174,8 +159,8 @@ impl Group {
     /// election in which nobody can store a vote would stop the reads too.
     pub(crate) fn hand_over_from_full_disk(&mut self) -> bool {
         // If the followers have committed what this replica cannot store, they can write, and it can serve no read.
-        let is_behind = self.raft.applied_index() < self.raft.commit_index();
-        self.transfer_now(|group, transferee| group.raft.fitness_of(transferee).can_write() || is_behind)
+        let is_behind = self.cx.raft.applied_index() < self.cx.raft.commit_index();
+        self.transfer_now(|group, transferee| group.cx.raft.fitness_of(transferee).can_write() || is_behind)
     }
 
     /// Keeps a leader from transferring because of its disk for the next `ticks`.
@@ -185,11 +170,11 @@ impl Group {
 
     /// Starts a transfer from a leader that is not fit to a follower that is better off.
     pub(super) fn transfer_to_fitter(&mut self) {
-        if !self.raft.fitness().can_write() && !self.is_lagging() {
-            self.transfer_unless_recent(|group, transferee| group.raft.fitness_of(transferee).can_write());
-        } else if self.is_lagging()
+        if !self.cx.raft.fitness().can_write() && !self.cx.long.is_lagging(&self.cx.raft) {
+            self.transfer_unless_recent(|group, transferee| group.cx.raft.fitness_of(transferee).can_write());
+        } else if self.cx.long.is_lagging(&self.cx.raft)
             || self.leadership.stalled_ticks > STALLED_TICKS
-            || self.raft.fitness() == Fitness::WrongClock
+            || self.cx.raft.fitness() == Fitness::WrongClock
         {
             self.transfer_to_healthy();
         } else if !(1..=REPORT_TICKS).contains(&self.leadership.stalled_ticks)
@@ -197,7 +182,7 @@ impl Group {
             && self.leadership.slow_predecessors.allows_another_move()
         {
             self.transfer_unless_recent(|group, transferee| {
-                group.raft.fitness_of(transferee) == Fitness::Fit
+                group.cx.raft.fitness_of(transferee) == Fitness::Fit
                     && !group.leadership.slow_predecessors.contains(transferee)
                     && !group.leadership.is_drained(transferee)
             });
@@ -206,17 +191,19 @@ impl Group {
 
     /// Starts a transfer to a follower whose disk is known to be neither full nor stalling.
     pub(super) fn transfer_to_healthy(&mut self) {
-        self.transfer_unless_recent(|group, transferee| group.raft.fitness_of(transferee) >= Fitness::Slow);
+        self.transfer_unless_recent(|group, transferee| {
+            group.cx.raft.fitness_of(transferee) >= Fitness::Slow
+        });
     }
 
     /// Starts a transfer, unless the last attempt is too recent. A lagging leader does not wait for a possible membership
     /// change to end: it has applied nothing of its term, and will not soon.
     fn transfer_unless_recent(&mut self, is_transferee: impl Fn(&Self, u64) -> bool) {
         if self.leadership.retry_ticks == 0
-            && (self.is_lagging() || !self.raft.is_changing())
+            && (self.cx.long.is_lagging(&self.cx.raft) || !self.cx.raft.is_changing())
             && self.transfer_now(is_transferee)
         {
-            self.leadership.retry_ticks = self.limits.return_ticks;
+            self.leadership.retry_ticks = self.cx.limits.return_ticks;
         }
     }
 
@@ -225,35 +212,36 @@ impl Group {
         // Alternate between the preferred replica and the most up-to-date one, because the preferred one may be
         // unable to write. Writes stall during a transfer, so attempts are spaced out.
         if self.leadership.retry_ticks == 0 {
-            let is_first =
-                self.leadership.hand_overs.is_multiple_of(2) && self.transfer(Some(self.replicas.preferred));
+            let is_first = self.leadership.hand_overs.is_multiple_of(2)
+                && self.transfer(Some(self.cx.replicas.preferred));
             if is_first || self.transfer(Some(transferee)) {
                 self.leadership.hand_overs += 1;
-                self.leadership.retry_ticks = self.limits.return_ticks;
+                self.leadership.retry_ticks = self.cx.limits.return_ticks;
             }
         }
     }
 
     /// Starts a transfer to a follower that `is_transferee` accepts, unless the membership is changing.
     fn transfer_to(&mut self, is_transferee: impl Fn(&Self, u64) -> bool) -> bool {
-        !self.raft.is_changing() && self.transfer_now(is_transferee)
+        !self.cx.raft.is_changing() && self.transfer_now(is_transferee)
     }
 
     /// Starts a transfer to the best follower that `is_transferee` accepts. Prefers the best grade of fitness, then the lowest
     /// tier, then the longest log.
     fn transfer_now(&mut self, is_transferee: impl Fn(&Self, u64) -> bool) -> bool {
-        if !self.raft.is_leader() || self.raft.is_transferring() {
+        if !self.cx.raft.is_leader() || self.cx.raft.is_transferring() {
             return false;
         }
         let target = self
+            .cx
             .raft
             .followers()
             .into_iter()
-            .filter(|f| self.could_lead(f) && self.raft.fitness_of(f.replica) != Fitness::Starting)
+            .filter(|f| self.cx.could_lead(f) && self.cx.raft.fitness_of(f.replica) != Fitness::Starting)
             .filter(|f| is_transferee(self, f.replica))
             .max_by_key(|f| {
                 (
-                    self.raft.fitness_of(f.replica).grade(),
+                    self.cx.raft.fitness_of(f.replica).grade(),
                     Reverse(self.leadership.tier_of(f.replica)),
                     f.match_index,
                 )
@@ -261,21 +249,21 @@ impl Group {
         let Some(target) = target else { return false };
         // The transferee's election bypasses the voters' timers, and may succeed arbitrarily late. So give up the lease
         // for the rest of the term.
-        self.lease.void(self.raft.term());
-        self.raft.transfer_leader(target.replica);
-        self.leadership.transferee = Some(target.replica);
+        self.cx.lease.void(self.cx.raft.term());
+        self.cx.raft.transfer_leader(target.replica);
+        self.cx.transferee = Some(target.replica);
         true
     }
 
     /// Returns leadership to the preferred replica. If that one cannot lead, transfers to a replica of a lower tier
     /// instead, such as any other if this node is drained. Returns whether a transfer started.
     pub(crate) fn transfer_to_preferred(&mut self) -> bool {
-        let preferred = self.replicas.preferred;
-        let begins = !self.is_preferred()
-            && self.leadership.led_ticks >= crate::failpoint::limit("return_ticks", self.limits.return_ticks)
-            && self.is_lease_usable()
+        let preferred = self.cx.replicas.preferred;
+        let begins = !self.cx.is_preferred()
+            && self.leadership.led_ticks >= crate::failpoint::limit("return_ticks", self.cx.limits.return_ticks)
+            && self.cx.is_lease_usable()
             // The next leader would have to restart the catch-up of a learner.
-            && (!self.is_seeding() || self.leadership.is_drained(self.raft.replica()))
+            && (!self.cx.is_seeding() || self.leadership.is_drained(self.cx.raft.replica()))
             && (self.transfer_back(|transferee| transferee == preferred) || self.transfer_to_lower_tier());
         if begins {
             // Writes stall until the transfer ends. Back off, so that a transferee with a full disk, which can never
@@ -287,19 +275,19 @@ impl Group {
 
     /// A transfer within a tier gains nothing, and two replicas would repeat it for ever.
     fn transfer_to_lower_tier(&mut self) -> bool {
-        let own = self.leadership.tier_of(self.raft.replica());
-        let peers = self.replicas.peers.iter().map(|(replica, _)| *replica);
+        let own = self.leadership.tier_of(self.cx.raft.replica());
+        let peers = self.cx.replicas.peers.iter().map(|(replica, _)| *replica);
         let lower: Vec<u64> = peers.filter(|replica| self.leadership.tier_of(*replica) < own).collect();
         self.transfer_back(|transferee| lower.contains(&transferee))
     }
 
     /// Starts a transfer, but not to a less fit replica, which would have to pass leadership on again, nor to a bad disk.
     fn transfer_back(&mut self, is_transferee: impl Fn(u64) -> bool) -> bool {
-        let (own, is_drained) = (self.raft.fitness(), self.leadership.is_drained(self.raft.replica()));
+        let (own, is_drained) = (self.cx.raft.fitness(), self.leadership.is_drained(self.cx.raft.replica()));
         let needed = if is_drained { own.min(Fitness::NearlySlow) } else { own.max(Fitness::Slow) };
         self.transfer_to(|group, transferee| {
             is_transferee(transferee)
-                && group.raft.fitness_of(transferee) >= needed
+                && group.cx.raft.fitness_of(transferee) >= needed
                 && (is_drained || !group.leadership.slow_predecessors.contains(transferee))
         })
     }
@@ -307,8 +295,8 @@ impl Group {
     /// Whether this replica can execute a command, or name the node that does.
     #[inline]
     pub(crate) fn can_serve_or_redirect(&self, access: Access) -> bool {
-        self.raft.is_leader()
-            || !self.leader_hint().is_empty()
+        self.cx.raft.is_leader()
+            || !self.cx.leader_hint().is_empty()
             || access == Access::ReadReplica && self.leadership.known_leader != 0
     }
 
@@ -320,19 +308,20 @@ impl Group {
     #[cold]
     pub(super) fn give_up_proposals(&mut self, ports: &mut impl Ports) -> Vec<Change> {
         // Entries that are committed and only wait to be applied are still answered, whoever leads.
-        let held = self.inflight.partition_point(|inflight| inflight.index <= self.long.last_held());
+        let held =
+            self.cx.writes.inflight.partition_point(|inflight| inflight.index <= self.cx.long.last_held());
         let has_handed_over = self.leadership.handed_over_ticks != 0;
         let stays = |origin: &Origin| {
             has_handed_over && matches!(origin, Origin::Client { .. } | Origin::Gather { .. })
         };
         let mut changes = Vec::new();
-        for mut entry in self.inflight.split_off(held) {
+        for mut entry in self.cx.writes.inflight.split_off(held) {
             for origin in entry.origins.iter_mut().filter(|origin| !stays(origin)) {
                 ports.reply(std::mem::replace(origin, Origin::None), Status::Retry);
             }
             changes.push(std::mem::take(&mut entry.change));
             if entry.origins.iter().any(stays) {
-                self.inflight.push_back(entry);
+                self.cx.writes.inflight.push_back(entry);
             }
         }
         changes

@@ -5,7 +5,7 @@ use super::machine::{LossTimes, PartitionMachine};
 use super::{Group, Machine, Origin};
 use crate::clock::Now;
 use ringfort_store::Change;
-use ringfort_wire::entry::{Op, OpKind};
+use ringfort_wire::entry::OpKind;
 use ringfort_wire::leads::LeaderTerm;
 
 /// Most steps of one `Await` operation, which cannot pause.
@@ -14,16 +14,19 @@ const AWAIT_STEPS_MAX: usize = 1024;
 impl Group {
     /// The incarnation and term in which this replica leads; `None` if it does not.
     pub(crate) fn leader_term(&self) -> Option<LeaderTerm> {
-        self.raft.is_leader().then(|| LeaderTerm { incarnation: self.incarnation, term: self.raft.term() })
+        self.cx
+            .raft
+            .is_leader()
+            .then(|| LeaderTerm { incarnation: self.cx.incarnation, term: self.cx.raft.term() })
     }
 
     /// The latest earlier term that has an entry in this leader's log. Every leader that served clients left one. If
     /// the log no longer shows it, returns the highest possible value.
     pub(crate) fn previous_term(&self) -> u64 {
-        let term = self.raft.term();
-        let earlier = |index| self.raft.term_at(index).filter(|at| *at < term);
+        let term = self.cx.raft.term();
+        let earlier = |index| self.cx.raft.term_at(index).filter(|at| *at < term);
         // Terms never decrease along the log, so search for the last entry of an earlier term by bisection.
-        let (mut low, mut high) = (self.raft.mark_index(), self.raft.last_index());
+        let (mut low, mut high) = (self.cx.raft.mark_index(), self.cx.raft.last_index());
         while low < high {
             let middle = high - (high - low) / 2;
             (low, high) = if earlier(middle).is_some() { (middle, high) } else { (low, middle - 1) };
@@ -34,19 +37,22 @@ impl Group {
     /// The state and the partition's time (ms), if this replica leads, has applied all earlier leaders' entries, and
     /// has neither a seal nor an entry partly applied.
     pub(crate) fn settled_state(&self, now: Now) -> Option<(&PartitionMachine, u64)> {
-        let Machine::Partition(machine) = &self.machine else { return None };
-        (self.raft.is_leader() && self.raft.is_own_term_applied() && !self.is_busy() && !self.is_sealed())
-            .then(|| (&**machine, self.time_ms(now)))
+        let Machine::Partition(machine) = &self.cx.machine else { return None };
+        (self.cx.raft.is_leader()
+            && self.cx.raft.is_own_term_applied()
+            && !self.cx.long.is_busy()
+            && !self.cx.is_sealed())
+        .then(|| (&**machine, self.cx.time_ms(now)))
     }
 
     /// Whether any key is marked as awaited.
     pub(crate) fn has_marked_keys(&self) -> bool {
-        matches!(&self.machine, Machine::Partition(machine) if !machine.awaited().is_empty())
+        matches!(&self.cx.machine, Machine::Partition(machine) if !machine.awaited().is_empty())
     }
 
     /// Whether any key is reserved for blocked clients.
     pub(crate) fn has_reserved_keys(&self) -> bool {
-        matches!(&self.machine, Machine::Partition(machine) if machine.awaited().has_reservations())
+        matches!(&self.cx.machine, Machine::Partition(machine) if machine.awaited().has_reservations())
     }
 
     /// Queues steps for awaited keys, and returns the number of the last batch with any.
@@ -54,17 +60,14 @@ impl Group {
         for steps in steps.chunks(AWAIT_STEPS_MAX) {
             let mut body = Vec::new();
             steps.iter().for_each(|step| step.encode(&mut body));
-            self.push(
-                Origin::None,
-                &Op { kind: OpKind::Await, database: 0, session: 0, seq: 0, acked: 0, body: &body },
-            );
+            self.cx.push_own(OpKind::Await, &body);
         }
-        self.queue.last_batch()
+        self.cx.writes.queue.last_batch()
     }
 
     /// The runs up to log index `index` whose messages no hub has confirmed.
     pub(crate) fn lost_runs(&self, index: u64) -> LossTimes {
-        match &self.machine {
+        match &self.cx.machine {
             Machine::Partition(machine) => machine.lost_runs(index),
             Machine::Meta(_) => LossTimes::default(),
         }
@@ -84,36 +87,38 @@ impl Group {
 
     /// Sets which classes of changes the store records.
     pub(crate) fn record_changes(&mut self, classes: u16) {
-        if let Machine::Partition(machine) = &mut self.machine {
+        if let Machine::Partition(machine) = &mut self.cx.machine {
             machine.record_changes(classes);
         }
     }
 
     /// Index of the last entry that is at least partly applied.
     pub(crate) fn started_index(&self) -> u64 {
-        self.raft.applied_index() + u64::from(self.long.turns.is_stopped())
+        self.cx.raft.applied_index() + u64::from(self.cx.long.turns.is_stopped())
     }
 
     /// Index and origins of each of this leader's entries that is committed but not yet applied.
     pub(crate) fn committed_origins(&self) -> impl Iterator<Item = (u64, &[Origin])> {
         let own = self
+            .cx
+            .writes
             .inflight
             .iter()
-            .filter(|own| own.term == self.raft.term() && own.index <= self.raft.commit_index());
+            .filter(|own| own.term == self.cx.raft.term() && own.index <= self.cx.raft.commit_index());
         own.map(|own| (own.index, &own.origins[..]))
     }
 
     /// Whether the store has dropped the changes of a script or transaction since the last call, because they were too
     /// many.
     pub(crate) fn take_changes_gap(&mut self) -> bool {
-        match &mut self.machine {
+        match &mut self.cx.machine {
             Machine::Partition(machine) => machine.take_changes_gap(),
             Machine::Meta(_) => false,
         }
     }
 
     pub(crate) fn take_changes(&mut self) -> Vec<Change> {
-        match &mut self.machine {
+        match &mut self.cx.machine {
             Machine::Partition(machine) => machine.take_changes(),
             Machine::Meta(_) => Vec::new(),
         }

@@ -11,11 +11,13 @@
 //!
 //! Entries that are committed meanwhile wait in the *backlog*.
 
-use super::machine::Turns;
-use super::raft::TICK_MS;
+use super::limits::Limits;
+use super::machine::{LongTry, Turns};
+use super::raft::{Raft, TICK_MS};
 use super::{ApplyError, Group, Machine, Origin, Ports};
 use crate::log::LogEntry;
 use ringfort_store::Task;
+use ringfort_wire::distributed::AttemptId;
 use ringfort_wire::request::Status;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -50,6 +52,7 @@ pub(super) struct Long {
     /// See [`Group::resumed_slices`].
     resumed_slices: usize,
     pub(super) read: Option<LongRead>,
+    pub(super) running_try: Option<RunningTry>,
 }
 
 /// A read that needs more turns.
@@ -71,6 +74,18 @@ pub(super) struct LongRead {
     pub(super) _permit: Rc<()>,
 }
 
+/// A `Try` that needs more turns.
+#[derive(Debug)]
+pub(super) struct RunningTry {
+    pub(super) origin: Origin,
+    pub(super) id: AttemptId,
+    /// The `Try`'s number within its attempt.
+    pub(super) number: u32,
+    pub(super) long: Box<LongTry>,
+    /// Whether it only deletes, and began while writes were refused.
+    pub(super) only_deletes: bool,
+}
+
 impl Long {
     pub(super) fn new(steps: usize) -> Self {
         Self {
@@ -82,6 +97,7 @@ impl Long {
             logged_steps: 0,
             resumed_slices: 0,
             read: None,
+            running_try: None,
         }
     }
 
@@ -113,90 +129,115 @@ impl Long {
     pub(super) fn last_held(&self) -> u64 {
         self.backlog.back().map_or(0, |(entry, _)| entry.index)
     }
+
+    /// Whether an entry is partly applied, or a `Try` is not yet undone. The state must not be observed meanwhile.
+    #[inline]
+    pub(super) fn is_busy(&self) -> bool {
+        self.turns.is_stopped() || self.is_trying()
+    }
+
+    /// Whether an entry that is committed now must wait.
+    #[inline]
+    pub(super) fn holds_entries(&self) -> bool {
+        !self.backlog.is_empty() || self.is_keyspace_read() || self.is_trying()
+    }
+
+    /// Whether [`Group::resume`] has something to do.
+    #[inline]
+    pub(super) fn has_work(&self) -> bool {
+        !self.backlog.is_empty() || self.read.is_some() || self.is_trying()
+    }
+
+    /// Whether this replica has the log to lead but could not serve yet, because it is still applying what others may
+    /// have finished.
+    pub(super) fn is_lagging(&self, raft: &Raft) -> bool {
+        let is_serving = || raft.is_leader() && raft.is_own_term_applied();
+        raft.is_replaying() || !self.backlog.is_empty() && !is_serving()
+    }
+
+    /// Advances the tick counts of the backlog and the long read, and aborts a read that has run too long.
+    pub(super) fn tick(&mut self, ticks: u64, ports: &mut impl Ports) {
+        self.ticks += ticks;
+        let is_late = |read: &mut LongRead| {
+            read.ticks += ticks;
+            read.is_allowed && READ_TICKS_MAX < read.ticks
+        };
+        if let Some(read) = self.read.take_if(is_late) {
+            ports.reply(read.origin, Status::Refused(READ_TOO_LONG));
+        }
+    }
+
+    /// Whether the backlog is so large that appends are dropped. The leader resends them.
+    #[inline]
+    pub(super) fn is_backlog_full(&self, limits: &Limits) -> bool {
+        limits.queue_bytes < self.backlog_bytes
+    }
+
+    /// Whether applying is paused because there is no memory for another script.
+    pub(super) fn waits_to_start_script(&self) -> bool {
+        self.turns.is_stopped() && self.turns.waits_to_start_script
+    }
+
+    /// Whether a long `Try` has changed the store and not yet undone that.
+    #[inline]
+    pub(super) fn is_trying(&self) -> bool {
+        self.running_try.is_some()
+    }
 }
 
 impl Group {
     /// Whether an entry is partly applied, or a `Try` is not yet undone. The state must not be observed meanwhile.
     pub fn is_busy(&self) -> bool {
-        self.is_inside_entry() || self.is_trying()
+        self.cx.long.is_busy()
     }
 
     /// Whether an entry is partly applied.
     pub fn is_inside_entry(&self) -> bool {
-        self.long.turns.is_stopped()
-    }
-
-    /// Whether an entry that is committed now must wait.
-    pub(super) fn holds_entries(&self) -> bool {
-        !self.long.backlog.is_empty() || self.long.is_keyspace_read() || self.is_trying()
+        self.cx.long.turns.is_stopped()
     }
 
     /// Whether this leader has been at the same entry for so long that nobody can tell when a new write would be answered.
     /// Behind an overdue script it gets BUSY at once.
     pub(crate) fn is_stalled(&self) -> bool {
-        let Long { backlog, ticks, applied_tick, .. } = &self.long;
+        let Long { backlog, ticks, applied_tick, .. } = &self.cx.long;
         backlog.front().is_some_and(|(_, since)| STALLED_TICKS <= ticks - since.max(applied_tick))
-            && self.raft.is_leader()
+            && self.cx.raft.is_leader()
             && self.overdue_script().is_none()
     }
 
     /// Adds a committed entry to the backlog.
     pub(super) fn hold_entry(&mut self, entry: &LogEntry) {
         self.time_held_entry(entry.index);
-        self.long.hold(entry.clone());
+        self.cx.long.hold(entry.clone());
     }
 
     /// The steps that the group spent when it last applied entries.
     pub(crate) fn applied_steps(&self) -> usize {
-        self.long.turns.spent
+        self.cx.long.turns.spent
     }
 
     /// The work of the short commands in the last [`Group::resume`], in whole slices. It is 0 within a long command.
     pub(crate) fn resumed_slices(&self) -> usize {
-        self.long.resumed_slices
+        self.cx.long.resumed_slices
     }
 
-    /// Whether [`Group::resume`] has something to do.
+    #[inline]
     pub(crate) fn has_long_work(&self) -> bool {
-        !self.long.backlog.is_empty() || self.long.read.is_some() || self.is_trying()
+        self.cx.long.has_work()
     }
 
     /// Whether a long read of the node's own port is running. Unlike a proxy's, it cannot be repeated: later reads of its
     /// client may have been answered, with older data.
     pub(crate) fn has_unrepeatable_read(&self) -> bool {
-        self.long.read.as_ref().is_some_and(|read| !matches!(read.origin, Origin::Link { .. }))
-    }
-
-    /// Whether this replica has the log to lead but could not serve yet, because it is still applying what others may
-    /// have finished.
-    pub(super) fn is_lagging(&self) -> bool {
-        let is_serving = || self.raft.is_leader() && self.raft.is_own_term_applied();
-        self.is_replaying() || !self.long.backlog.is_empty() && !is_serving()
-    }
-
-    /// Advances the tick counts of the backlog and the long read, and aborts a read that has run too long.
-    pub(super) fn age_long_read(&mut self, ticks: u64, ports: &mut impl Ports) {
-        self.long.ticks += ticks;
-        let is_late = |read: &mut LongRead| {
-            read.ticks += ticks;
-            read.is_allowed && READ_TICKS_MAX < read.ticks
-        };
-        if let Some(read) = self.long.read.take_if(is_late) {
-            ports.reply(read.origin, Status::Refused(READ_TOO_LONG));
-        }
+        self.cx.long.read.as_ref().is_some_and(|read| !matches!(read.origin, Origin::Link { .. }))
     }
 
     /// Counts ticks that the worker has dropped after a long turn, if a script holds up this group.
     pub(crate) fn count_dropped_ticks(&mut self, ticks: u64) {
-        if self.running_script().is_some() || self.waits_to_start_script() {
-            self.long.ticks += ticks;
+        if self.cx.running_script().is_some() || self.cx.long.waits_to_start_script() {
+            self.cx.long.ticks += ticks;
             self.age_script(ticks);
         }
-    }
-
-    /// Whether the backlog is so large that appends are dropped. The leader resends them.
-    pub(super) fn is_backlog_full(&self) -> bool {
-        self.limits.queue_bytes < self.long.backlog_bytes
     }
 
     /// Runs one slice of the long read and one of the backlog. Returns whether anything finished, which may unblock
@@ -205,19 +246,22 @@ impl Group {
     /// # Errors
     /// An entry cannot be applied, and the replica must stop.
     pub(crate) fn resume(&mut self, ports: &mut impl Ports) -> Result<bool, ApplyError> {
-        let applied = self.raft.applied_index();
+        let applied = self.cx.raft.applied_index();
         let is_read = self.resume_reading(ports) | self.resume_try(ports);
-        self.long.resumed_slices = 0;
+        self.cx.long.resumed_slices = 0;
         // An accepted snapshot supersedes the whole backlog, including its membership changes.
-        if !self.long.is_keyspace_read() && !self.is_trying() && !self.raft.has_accepted_snapshot() {
+        if !self.cx.long.is_keyspace_read()
+            && !self.cx.long.is_trying()
+            && !self.cx.raft.has_accepted_snapshot()
+        {
             self.resume_applying(ports)?;
-            self.long.resumed_slices = self.long.turns.spent_slices();
+            self.cx.long.resumed_slices = self.cx.long.turns.spent_slices();
         }
-        Ok(is_read || applied < self.raft.applied_index())
+        Ok(is_read || applied < self.cx.raft.applied_index())
     }
 
     fn resume_reading(&mut self, ports: &mut impl Ports) -> bool {
-        let (Some(read), Machine::Partition(machine)) = (&mut self.long.read, &mut self.machine) else {
+        let (Some(read), Machine::Partition(machine)) = (&mut self.cx.long.read, &mut self.cx.machine) else {
             return false;
         };
         let Some(mut reply) = read.is_allowed.then(|| machine.resume(&mut read.task)).flatten() else {
@@ -225,26 +269,26 @@ impl Group {
         };
         reply.splice(..0, read.version.drain(..));
         ports.reply_owned(read.origin, reply);
-        self.times.answer_read(read.since_us, read.started_us);
-        self.long.read = None;
+        self.cx.times.answer_read(read.since_us, read.started_us);
+        self.cx.long.read = None;
         true
     }
 
     fn resume_applying(&mut self, ports: &mut impl Ports) -> Result<(), ApplyError> {
-        self.long.turns.begin();
+        self.cx.long.turns.begin();
         // End the turn after a long entry, or a series of them would starve reads and snapshots.
-        let mut bytes_left = if self.is_busy() { 1 } else { self.limits.committed_bytes.max(1) };
+        let mut bytes_left = if self.cx.long.is_busy() { 1 } else { self.cx.limits.committed_bytes.max(1) };
         while bytes_left != 0
-            && let Some((entry, since)) = self.long.backlog.pop_front()
+            && let Some((entry, since)) = self.cx.long.backlog.pop_front()
         {
             if !self.apply_entry(&entry, ports)? {
-                self.long.logged_steps += self.limits.turn_steps as u64;
-                self.long.backlog.push_front((entry, since));
+                self.cx.long.logged_steps += self.cx.limits.turn_steps as u64;
+                self.cx.long.backlog.push_front((entry, since));
                 break;
             }
-            self.raft.applied(entry.index);
-            self.long.applied_tick = self.long.ticks;
-            self.long.backlog_bytes -= entry.data.len();
+            self.cx.raft.applied(entry.index);
+            self.cx.long.applied_tick = self.cx.long.ticks;
+            self.cx.long.backlog_bytes -= entry.data.len();
             bytes_left = bytes_left.saturating_sub(entry.data.len() as u64);
         }
         Ok(())
@@ -253,12 +297,17 @@ impl Group {
     /// Abandons all long work and answers its clients, because the state is about to be replaced or the replica is
     /// being dropped.
     pub(crate) fn give_up_long_work(&mut self, ports: &mut impl Ports) {
-        let long = std::mem::replace(&mut self.long, Long::new(self.limits.turn_steps));
+        let long = std::mem::replace(&mut self.cx.long, Long::new(self.cx.limits.turn_steps));
         self.lose_inflight(long.last_held() + 1, ports);
-        self.give_up_transactions(ports);
+        self.give_up_transactions(long.running_try, ports);
         // A read that is not validated yet is answered by `finish_read` instead.
         if let Some(read) = long.read.filter(|read| read.is_allowed) {
-            ports.reply(read.origin, Status::NotLeader(self.leader_hint()));
+            ports.reply(read.origin, Status::NotLeader(self.cx.leader_hint()));
         }
+    }
+
+    #[inline]
+    pub(crate) fn waits_to_start_script(&self) -> bool {
+        self.cx.long.waits_to_start_script()
     }
 }

@@ -22,7 +22,7 @@ use super::machine::distributed::GROWTH_BYTES_MAX;
 use super::machine::out_of_memory::has_loose_bound;
 use super::machine::{PartitionMachine, parse};
 use super::write_queue::Batch;
-use super::{ENTRY_BYTES, Group, Machine, OPS_MAX, Origin};
+use super::{Context, ENTRY_BYTES, Group, Machine, OPS_MAX};
 use admission::Admission;
 use budget::Account;
 use eviction::{Hand, Shortage};
@@ -172,30 +172,28 @@ impl Memory {
 impl Group {
     /// Proposes `limit` if it differs from the one in force. Level-triggered: call it periodically.
     pub(crate) fn follow_limit(&mut self, limit: &MemoryLimit) {
-        let Machine::Partition(machine) = &self.machine else { return };
+        let Machine::Partition(machine) = &self.cx.machine else { return };
         let logged = *machine.store().limit();
         if let Some(settings) = self.budget() {
             // Writes on credit bring no limit, and the credit may stem from a larger budget.
             self.check_credit();
             // Other writes bring the limit that they need, so only an idle partition needs an entry for new settings.
-            let is_idle =
-                self.queue.is_empty() && self.limit_in_flight().is_none_or(|it| !settings.are_in(&it));
-            if !settings.are_in(&logged) && is_idle && self.raft.is_leader() {
-                self.queue.start_batch();
+            let is_idle = self.cx.writes.queue.is_empty()
+                && self.limit_in_flight().is_none_or(|it| !settings.are_in(&it));
+            if !settings.are_in(&logged) && is_idle && self.cx.raft.is_leader() {
+                self.cx.writes.queue.start_batch();
             }
             return;
         }
         let is_same = logged == *limit;
-        let is_proposed = !self.is_batch_done(self.memory.limit_after_batch);
-        if is_same || is_proposed || !self.raft.is_own_term_applied() || !self.raft.is_leader() {
+        let is_proposed = !self.cx.writes.is_batch_done(self.memory.limit_after_batch);
+        if is_same || is_proposed || !self.cx.raft.is_own_term_applied() || !self.cx.raft.is_leader() {
             return;
         }
         let body = limit.encode();
-        self.push(
-            Origin::None,
-            &Op { kind: OpKind::Limit, database: 0, session: 0, seq: 0, acked: 0, body: &body },
-        );
-        (self.memory.limit_after_batch, self.memory.admission.logged) = (self.queue.last_batch(), None);
+        self.cx.push_own(OpKind::Limit, &body);
+        (self.memory.limit_after_batch, self.memory.admission.logged) =
+            (self.cx.writes.queue.last_batch(), None);
     }
 
     /// Whether the settings of `limit` are in force, and no entry of this leader is about to replace them.
@@ -203,14 +201,14 @@ impl Group {
         let budget = self.budget();
         let is_wanted =
             |logged: MemoryLimit| budget.map_or(logged == *limit, |settings| settings.are_in(&logged));
-        self.store().is_none_or(|store| is_wanted(*store.limit()))
+        self.cx.store().is_none_or(|store| is_wanted(*store.limit()))
             && self.limit_in_flight().is_none_or(is_wanted)
-            && self.is_batch_done(self.memory.limit_after_batch)
+            && self.cx.writes.is_batch_done(self.memory.limit_after_batch)
     }
 
     /// The limit that this leader has proposed last under a budget, unless all its entries are applied.
     fn limit_in_flight(&self) -> Option<MemoryLimit> {
-        self.memory.admission.logged.filter(|_| !self.inflight.is_empty())
+        self.memory.admission.logged.filter(|_| !self.cx.writes.inflight.is_empty())
     }
 
     /// Keys that this replica evicted while it led.
@@ -219,20 +217,9 @@ impl Group {
         self.memory.evicted_keys
     }
 
-    /// The most bytes and operations that a new entry may have.
-    pub(super) fn entry_bounds(&self) -> (usize, usize) {
-        match &self.machine {
-            Machine::Partition(machine) if let Some(quota) = evicting(machine) => {
-                let bytes = (quota / ENTRIES_PER_QUOTA).clamp(ENTRY_BYTES_MIN, ENTRY_BYTES as u64);
-                (bytes as usize, WRITES_MAX)
-            }
-            _ => (self.limits.entry_bytes, OPS_MAX),
-        }
-    }
-
     /// The growth, in logical bytes, that each entry in flight may have without further accounting.
     pub(super) fn usual_entry_growth(&self) -> u64 {
-        let bytes = self.entry_bounds().0 as u64;
+        let bytes = entry_bounds(&self.cx).0 as u64;
         self.budget().map_or(bytes, |settings| settings.small().min(bytes))
     }
 
@@ -255,6 +242,17 @@ impl Group {
         (memory.admission, memory.shortage) = Default::default();
         memory.hand.stop();
         changes.for_each(|change| memory.forget(&change));
+    }
+}
+
+/// The most bytes and operations that a new entry may have.
+pub(super) fn entry_bounds(cx: &Context) -> (usize, usize) {
+    match &cx.machine {
+        Machine::Partition(machine) if let Some(quota) = evicting(machine) => {
+            let bytes = (quota / ENTRIES_PER_QUOTA).clamp(ENTRY_BYTES_MIN, ENTRY_BYTES as u64);
+            (bytes as usize, WRITES_MAX)
+        }
+        _ => (cx.limits.entry_bytes, OPS_MAX),
     }
 }
 

@@ -20,6 +20,7 @@
 mod acceptance;
 pub(crate) mod backpressure;
 pub mod backup;
+mod context;
 pub(crate) mod divergence;
 mod error;
 mod expiry;
@@ -59,14 +60,14 @@ mod writes;
 
 use crate::clock::{ClusterTime, Now, Trust};
 use crate::log::LogEntry;
+use context::Context;
 pub use divergence::Diverged;
 use error::ApplyCause;
 pub(crate) use error::ApplyError;
 pub use error::SnapshotError;
 use fitness::Fitness;
-use lease::Lease;
-use limits::Limits;
 use machine::PartitionMachine;
+use machine::script::Running;
 use membership::{Step, Wanted};
 use memory::Memory;
 use raft::{EntryReader, FastMessage, Message, Raft, Start};
@@ -77,15 +78,12 @@ use ringfort_ring::{NodeId, Slot};
 use ringfort_session::Ticket;
 use ringfort_store::{LargeValue, Store};
 use ringfort_wire::GroupId;
-use ringfort_wire::counters::Counters;
 use ringfort_wire::entry::OPS_MAX;
 use ringfort_wire::request::Status;
 use rounds::{Taken, Unpersisted};
 pub use status::GroupStatus;
-use std::collections::VecDeque;
 use std::rc::Rc;
-use write_queue::WriteQueue;
-use writes::Inflight;
+use std::sync::Arc;
 
 /// Most entries of full size that a leader has proposed and not yet seen committed.
 pub(crate) const INFLIGHT_MAX: usize = 4;
@@ -327,43 +325,27 @@ impl MappedReplicas {
 /// One replica of one group.
 #[derive(Debug)]
 pub struct Group {
-    id: GroupId,
-    incarnation: u32,
-    replicas: MappedReplicas,
-    raft: Raft,
-    machine: Machine,
-    /// Boot-clock time of the last turn.
-    now_us: u64,
-    cluster_time: ClusterTime,
-    floor: time::Floor,
-    /// What the entries that this replica proposed have expired.
-    expired: status::ExpiredCounts,
+    cx: Context,
     leadership: handover::Leadership,
-    /// The term in which this replica led at the last role check; 0 if it did not lead.
-    led_term: u64,
-    queue: WriteQueue,
-    inflight: VecDeque<Inflight>,
     reads: Reads,
-    lease: Lease,
+    memory: Memory,
+    expiry: expiry::Expiry,
+    transactions: transactions::Transactions,
+    scripts: scripts::ScriptMonitor,
+    sealing: split::Sealing,
     divergence: divergence::Divergence,
     unpersisted: Unpersisted,
     taken: Taken,
-    long: long::Long,
-    scripts: scripts::ScriptMonitor,
-    transactions: transactions::Transactions,
-    /// `None` unless this leader gets writes under `acknowledge leader`.
-    acceptance: Option<Box<acceptance::Acceptance>>,
-    expiry: expiry::Expiry,
+    snapshots: snapshot_size::SnapshotState,
+    /// Boot-clock time of the last turn.
+    now_us: u64,
+    /// The term in which this replica led at the last role check; 0 if it did not lead.
+    led_term: u64,
+    /// What the entries that this replica proposed have expired.
+    expired: status::ExpiredCounts,
     /// The batch with this replica's last proposal of the following databases.
     following_batch: u64,
-    sealing: split::Sealing,
-    memory: Memory,
-    snapshots: snapshot_size::SnapshotState,
-    /// The totals that the replica counts itself; see [`Group::counters`].
-    counters: Counters,
-    times: timing::Times,
     seed: u64,
-    limits: Limits,
 }
 
 /// The arguments of [`Group::new`].
@@ -391,104 +373,82 @@ impl Group {
         let mut raft = Raft::new(start.raft, reader)?;
         raft.set_rank_among(rank, start.replicas.wanted.len());
         Ok(Self {
-            id: start.id,
-            incarnation: start.incarnation,
             leadership: handover::Leadership::new(start.replicas.tiers()),
-            replicas: start.replicas,
-            now_us: 0,
-            cluster_time: ClusterTime::own(Trust::Guessed),
-            floor: time::Floor::NONE,
-            expired: Default::default(),
-            raft,
-            snapshots: snapshot_size::SnapshotState::new(&start.machine),
-            machine: start.machine,
-            led_term: 0,
-            queue: WriteQueue::default(),
-            inflight: VecDeque::new(),
             reads: Reads::default(),
-            lease: Lease::default(),
+            memory: Memory::new(seed, start.id),
+            expiry: expiry::Expiry::default(),
+            transactions: transactions::Transactions::default(),
+            scripts: scripts::ScriptMonitor::default(),
+            sealing: split::Sealing::default(),
             divergence: Default::default(),
             unpersisted: Unpersisted::default(),
             taken: Taken::default(),
-            long: long::Long::new(limits.turn_steps),
-            scripts: scripts::ScriptMonitor::default(),
-            transactions: transactions::Transactions::default(),
-            acceptance: None,
-            expiry: expiry::Expiry::default(),
+            snapshots: snapshot_size::SnapshotState::new(&start.machine),
+            now_us: 0,
+            led_term: 0,
+            expired: Default::default(),
             following_batch: 0,
-            sealing: split::Sealing::default(),
-            memory: Memory::new(seed, start.id),
-            counters: Counters::default(),
-            times: timing::Times::default(),
             seed,
-            limits,
+            cx: Context::new(start.id, start.incarnation, start.replicas, limits, raft, start.machine),
         })
     }
 
     /// The group's id.
     pub fn id(&self) -> GroupId {
-        self.id
+        self.cx.id
     }
 
     /// The group's incarnation. Frames that carry another incarnation are not meant for this group.
     pub fn incarnation(&self) -> u32 {
-        self.incarnation
+        self.cx.incarnation
     }
 
     /// The partition's keyspace; `None` for the meta group.
     pub fn store(&self) -> Option<&Store> {
-        match &self.machine {
-            Machine::Partition(machine) => Some(machine.store()),
-            Machine::Meta(_) => None,
-        }
+        self.cx.store()
     }
 
     /// The newest feature level that this process knows.
     pub fn known_level(&self) -> u16 {
-        self.limits.feature_level
+        self.cx.limits.feature_level
     }
 
     /// The replicated state machine.
     pub fn machine(&self) -> &Machine {
-        &self.machine
+        &self.cx.machine
     }
 
     /// The Raft engine.
     pub fn raft(&self) -> &Raft {
-        &self.raft
+        &self.cx.raft
     }
 
     #[inline]
     pub(crate) fn raft_mut(&mut self) -> &mut Raft {
-        &mut self.raft
+        &mut self.cx.raft
     }
 
     /// The leader's node, when known.
     pub fn leader(&self) -> Option<&NodeId> {
-        self.raft.leader().and_then(|r| self.node_of(r))
+        self.cx.raft.leader().and_then(|r| self.cx.node_of(r))
     }
 
-    /// Name of the node to which clients should be redirected; empty if there is no likely leader.
-    fn leader_hint(&self) -> &str {
-        let likely = self.raft.leader().or_else(|| self.leadership.transferee());
-        likely.and_then(|replica| self.node_of(replica)).map_or("", |node| &node.0)
-    }
-
+    #[inline]
     pub(crate) fn node_of(&self, replica: u64) -> Option<&NodeId> {
-        self.replicas.node_of(replica)
+        self.cx.node_of(replica)
     }
 
     fn replica_on(&self, node: &NodeId) -> Option<u64> {
-        self.replicas.peers.iter().find(|(_, n)| n == node).map(|(r, _)| *r)
+        self.cx.replicas.peers.iter().find(|(_, n)| n == node).map(|(r, _)| *r)
     }
 
     /// Updates the group's view of the cluster map.
     pub(crate) fn set_replicas(&mut self, replicas: MappedReplicas) {
-        if replicas.preferred != self.replicas.preferred {
+        if replicas.preferred != self.cx.replicas.preferred {
             self.leadership.forget_slow_predecessors();
         }
-        self.replicas = replicas;
-        self.set_tiers(self.replicas.tiers());
+        self.cx.replicas = replicas;
+        self.set_tiers(self.cx.replicas.tiers());
     }
 
     /// Sets the tier of each replica, until the next call of [`Self::set_replicas`].
@@ -502,28 +462,28 @@ impl Group {
     ///
     /// If `is_busy` is set, no learner is added.
     pub(crate) fn reconcile(&mut self, is_busy: bool) -> Step {
-        if !self.raft.is_leader() || self.raft.is_changing() || self.raft.is_transferring() {
+        if !self.cx.raft.is_leader() || self.cx.raft.is_changing() || self.cx.raft.is_transferring() {
             return Step::Wait;
         }
-        let (own, last) = (self.raft.replica(), self.raft.last_index());
-        let MappedReplicas { epoch, turned_epoch, wanted, joining, returned, .. } = &self.replicas;
+        let (own, last) = (self.cx.raft.replica(), self.cx.raft.last_index());
+        let MappedReplicas { epoch, turned_epoch, wanted, joining, returned, .. } = &self.cx.replicas;
         let (epoch, turned_epoch) = (*epoch, *turned_epoch);
         let wanted = Wanted { epoch, replicas: wanted, joining, returned, turned_epoch };
-        let step = self.raft.membership().step(wanted, own, &self.raft.followers(), last);
+        let step = self.cx.raft.membership().step(wanted, own, &self.cx.raft.followers(), last);
         match &step {
             Step::Change(membership::Change::AddLearner(_)) if is_busy => return Step::Wait,
-            Step::Change(change) => match self.raft.change(change, epoch) {
+            Step::Change(change) => match self.cx.raft.change(change, epoch) {
                 Ok(index) => {
-                    ringfort_net::event!(DEBUG, group = %self.id, index, ?change, "applying a membership change");
+                    ringfort_net::event!(DEBUG, group = %self.cx.id, index, ?change, "applying a membership change");
                     if let membership::Change::Enter { add, remove } = change {
-                        ringfort_net::event!(INFO, group = %self.id, ?add, ?remove, "replacing a replica");
+                        ringfort_net::event!(INFO, group = %self.cx.id, ?add, ?remove, "replacing a replica");
                     }
                 }
                 Err(_) => return Step::Wait,
             },
             Step::Transfer(transferee) => self.transfer_to_leave(*transferee),
             // Report a result only once a majority knows that the last change is committed.
-            Step::Done | Step::Lacking(_) if !self.raft.settle() => return Step::Wait,
+            Step::Done | Step::Lacking(_) if !self.cx.raft.settle() => return Step::Wait,
             Step::Done | Step::Lacking(_) | Step::Wait => {}
         }
         step
@@ -531,77 +491,74 @@ impl Group {
 
     /// Whether this replica leads and the current voters are final, even if the map wants further changes.
     pub(crate) fn has_settled(&mut self) -> bool {
-        let members = self.raft.membership();
-        !members.is_joint() && self.replicas.turned_epoch <= members.epoch && self.raft.settle()
+        let members = self.cx.raft.membership();
+        !members.is_joint() && self.cx.replicas.turned_epoch <= members.epoch && self.cx.raft.settle()
     }
 
-    /// Whether this replica leads and is replicating to a learner that responds.
+    #[inline]
     pub(crate) fn is_seeding(&self) -> bool {
-        let learners = &self.raft.membership().learners;
-        self.raft.is_leader()
-            && !learners.is_empty()
-            && self.raft.followers().iter().any(|f| f.is_active && learners.contains(&f.replica))
+        self.cx.is_seeding()
     }
 
     /// Whether this replica would answer a read under its lease at `now`.
     pub fn covers_reads(&self, now: Now) -> bool {
-        self.raft.is_leader()
-            && !self.is_sealed()
-            && self.raft.is_own_term_applied()
-            && !self.lags_in_level()
-            && self.lease.covers(self.raft.term(), now.boot_us)
+        self.cx.raft.is_leader()
+            && !self.cx.is_sealed()
+            && self.cx.raft.is_own_term_applied()
+            && !self.cx.lags_in_level()
+            && self.cx.lease.covers(self.cx.raft.term(), now.boot_us)
     }
 
     /// Lets the replica of a partition lead only until `until_us`, if that is `Some`. Returns whether it has stepped down.
     pub(crate) fn set_node_lease(&mut self, until_us: Option<u64>, now_us: u64) -> bool {
-        let was_leader = self.raft.is_leader();
-        self.lease.limit(until_us.filter(|_| self.id != GroupId::META).unwrap_or(u64::MAX));
-        self.raft.allow_leading(self.may_lead(now_us));
-        was_leader && !self.raft.is_leader()
+        let was_leader = self.cx.raft.is_leader();
+        self.cx.lease.limit(until_us.filter(|_| self.cx.id != GroupId::META).unwrap_or(u64::MAX));
+        self.cx.raft.allow_leading(self.may_lead(now_us));
+        was_leader && !self.cx.raft.is_leader()
     }
 
     fn may_lead(&self, now_us: u64) -> bool {
-        self.lease.covers_node(now_us) && self.knows_time() && self.has_level_to_lead()
+        self.cx.lease.covers_node(now_us) && self.cx.knows_time() && self.cx.has_level_to_lead()
     }
 
     /// Lets the replica of a partition log entries only before the time `limit_ms`, if that is `Some`.
     pub(crate) fn limit_time(&mut self, limit_ms: Option<u64>) {
-        self.lease.time_limit_ms = limit_ms.filter(|_| self.id != GroupId::META);
+        self.cx.lease.time_limit_ms = limit_ms.filter(|_| self.cx.id != GroupId::META);
     }
 
     #[inline]
     pub(crate) fn is_past_time_limit(&self, now: Now) -> bool {
-        self.lease.time_limit_ms.is_some_and(|limit_ms| self.time_ms(now) >= limit_ms)
+        self.cx.lease.time_limit_ms.is_some_and(|limit_ms| self.cx.time_ms(now) >= limit_ms)
     }
 
     /// The time that the partition's next fencing token would stand for.
     pub(crate) fn token_time_ms(&self, now: Now) -> u64 {
-        self.time_ms(now).max(self.store().map_or(0, |store| store.lock_tokens().last_ms()))
+        self.cx.time_ms(now).max(self.cx.store().map_or(0, |store| store.lock_tokens().last_ms()))
     }
 
     /// Whether this replica leads, and its node's lease would let it serve at `now`.
     pub fn may_serve(&self, now: Now) -> bool {
-        self.raft.is_leader() && self.lease.covers_node(now.boot_us)
+        self.cx.raft.is_leader() && self.cx.lease.covers_node(now.boot_us)
     }
 
-    /// Whether this replica is the preferred leader.
+    #[inline]
     pub(crate) fn is_preferred(&self) -> bool {
-        self.replicas.preferred == self.raft.replica()
+        self.cx.is_preferred()
     }
 
     /// Whether the group has never had a leader and this replica should be the first.
     pub(crate) fn awaits_first_leader(&self) -> bool {
-        self.is_preferred() && (self.raft.term() == 0 || self.is_new_child())
+        self.cx.is_preferred() && (self.cx.raft.term() == 0 || self.is_new_child())
     }
 
     /// Drains the proposal times (µs) of the entries that this leader has applied since the last call.
     pub(crate) fn take_proposed(&mut self) -> impl Iterator<Item = u64> {
-        self.times.take_proposed()
+        self.cx.times.take_proposed()
     }
 
     /// Digest of the state, equal on all replicas that have applied the same entries. O(bytes held).
     pub fn digest(&self) -> u64 {
-        match &self.machine {
+        match &self.cx.machine {
             Machine::Partition(m) => m.digest(),
             Machine::Meta(m) => m.digest(),
         }
@@ -609,7 +566,7 @@ impl Group {
 
     /// Starts an election now: the first leader of a new cluster need not wait for a timeout.
     pub(crate) fn campaign(&mut self) {
-        self.raft.campaign();
+        self.cx.raft.campaign();
     }
 
     /// Advances the clock by `ticks`. A leader sends heartbeats if `is_beat` is set. Returns whether the group has work
@@ -617,20 +574,20 @@ impl Group {
     pub(crate) fn tick(&mut self, ticks: u64, is_beat: bool, ports: &mut impl Ports) -> bool {
         self.tick_divergence(ticks, is_beat);
         // An election cannot end before this replica's vote, or its request for votes, has left.
-        self.raft.tick(if self.has_unsent_vote() { 0 } else { ticks }, is_beat);
-        self.age_long_read(ticks, ports);
+        self.cx.raft.tick(if self.has_unsent_vote() { 0 } else { ticks }, is_beat);
+        self.cx.long.tick(ticks, ports);
         self.age_script(ticks);
         self.tick_memory(ticks);
         if self.has_transactions() {
             self.age_transactions(ticks, ports);
         }
         self.send_heartbeats(ports);
-        self.leadership.tick(ticks, &self.raft);
+        self.leadership.tick(ticks, &self.cx.raft);
         // A leader that is slow or cannot write holds up the whole group, so it tries to transfer leadership.
-        if !self.raft.fitness().is_fit() && self.raft.is_leader() {
+        if !self.cx.raft.fitness().is_fit() && self.cx.raft.is_leader() {
             self.transfer_to_fitter();
         }
-        if self.leadership.age_transfer(ticks, &self.raft) {
+        if self.leadership.age_transfer(&mut self.cx, ticks) {
             self.give_up_proposals(ports);
         }
         self.has_work()
@@ -655,13 +612,16 @@ impl Group {
             self.reads.add_follower_request(replica, round);
         } else if let Some((round, index)) = message.as_read_index_response() {
             // A leader's own rounds are confirmed by its quorum alone.
-            if !self.raft.is_leader() {
+            if !self.cx.raft.is_leader() {
                 self.reads.confirm(round, index);
             }
-        } else if !(self.is_backlog_full() && message.is_append() && message.snapshot_index().is_none()) {
+        } else if !(self.cx.long.is_backlog_full(&self.cx.limits)
+            && message.is_append()
+            && message.snapshot_index().is_none())
+        {
             // Appends are dropped while the apply backlog is full, which bounds it. The leader resends them.
             let report = message.memory_figure();
-            self.raft.step(message);
+            self.cx.raft.step(message);
             // The response is built when it is sent, so it already counts the entries that have just arrived.
             if let Some((replica, is_response, figure)) = report {
                 self.take_report(replica, is_response, figure);
@@ -674,24 +634,24 @@ impl Group {
     /// Reports that the link to `node` broke.
     pub(crate) fn unreachable(&mut self, node: &NodeId) {
         if let Some(replica) = self.replica_on(node) {
-            self.raft.report_unreachable(replica);
+            self.cx.raft.report_unreachable(replica);
         }
     }
 
     /// Reports whether the snapshot for `replica` was delivered.
     pub(crate) fn snapshot_sent(&mut self, replica: u64, is_delivered: bool) {
-        self.raft.report_snapshot(replica, is_delivered);
+        self.cx.raft.report_snapshot(replica, is_delivered);
     }
 
     /// Frees a bounded amount of the memory of deleted keys, and returns whether work may remain.
     pub(crate) fn reclaim(&mut self) -> bool {
-        let Machine::Partition(machine) = &mut self.machine else { return false };
+        let Machine::Partition(machine) = &mut self.cx.machine else { return false };
         machine.reclaim(RECLAIM_STEPS)
     }
 
     /// Has [`Self::reclaim`] move the values that can keep sparse pages of the allocator resident.
     pub(crate) fn start_relocation(&mut self) {
-        if let Machine::Partition(machine) = &mut self.machine {
+        if let Machine::Partition(machine) = &mut self.cx.machine {
             machine.start_relocation();
         }
     }
@@ -699,35 +659,26 @@ impl Group {
     /// Bytes of replies that this replica keeps for its sessions.
     #[inline]
     pub(crate) fn held_reply_bytes(&self) -> usize {
-        match &self.machine {
-            Machine::Partition(machine) => machine.held_reply_bytes(),
-            Machine::Meta(_) => 0,
-        }
+        self.cx.partition().map_or(0, PartitionMachine::held_reply_bytes)
     }
 
     /// Frees the replies kept for sessions, and returns the number of bytes freed.
     pub(crate) fn drop_replies(&mut self) -> usize {
         let before = self.held_reply_bytes();
-        if let Machine::Partition(machine) = &mut self.machine {
+        if let Machine::Partition(machine) = &mut self.cx.machine {
             machine.drop_replies();
         }
         before - self.held_reply_bytes()
     }
 
-    fn send(&self, message: &Message, ports: &mut impl Ports) {
-        if let Some(node) = self.node_of(message.to()) {
-            ports.send(self.id, self.incarnation, node, message);
-        }
-    }
-
     fn apply_change(&mut self, entry: &LogEntry) -> Result<(), ApplyError> {
         let applied = match entry.kind {
-            raft::ENTRY_CHANGE => self.raft.apply_change(&entry.data),
+            raft::ENTRY_CHANGE => self.cx.raft.apply_change(&entry.data),
             other => Err(ApplyCause::UnknownKind(other)),
         };
-        applied.map_err(|cause| ApplyError::new(self.id, entry.index, cause))?;
+        applied.map_err(|cause| ApplyError::new(self.cx.id, entry.index, cause))?;
         // A quorum of the old members need not intersect a quorum of the new ones, so their confirmations are void.
-        self.lease.members_changed(self.now_us);
+        self.cx.lease.members_changed(self.now_us);
         self.reads.forget_rounds();
         Ok(())
     }
@@ -735,28 +686,29 @@ impl Group {
     /// Detects a change of leader or term, and answers the requests that depended on this replica's leadership.
     #[inline]
     fn check_role(&mut self, ports: &mut impl Ports) {
-        let led_term = if self.raft.is_leader() { self.raft.term() } else { 0 };
-        if led_term != self.led_term || self.raft.leader() != Some(self.leadership.known_leader()) {
+        let led_term = if self.cx.raft.is_leader() { self.cx.raft.term() } else { 0 };
+        if led_term != self.led_term || self.cx.raft.leader() != Some(self.leadership.known_leader()) {
             self.change_role(led_term, ports);
         }
-        if led_term == 0 && (!self.queue.is_empty() || self.reads.awaits_leader()) {
+        if led_term == 0 && (!self.cx.writes.queue.is_empty() || self.reads.awaits_leader()) {
             self.redirect_waiters(ports);
         }
     }
 
     #[cold]
     fn change_role(&mut self, led_term: u64, ports: &mut impl Ports) {
-        let has_handed_over = led_term == 0 && self.leadership.transferee().is_some();
-        if let Some(previous) = self.raft.leader().and_then(|leader| self.leadership.follow(leader)) {
-            self.counters.leader_changes += u64::from(previous != 0);
+        let has_handed_over = led_term == 0 && self.cx.transferee.is_some();
+        if let Some(previous) = self.cx.raft.leader().and_then(|leader| self.leadership.follow(leader)) {
+            self.cx.transferee = None;
+            self.cx.counters.leader_changes += u64::from(previous != 0);
             self.update_rank();
             // The previous leader will not answer this follower's pending ReadIndex requests.
             self.reads.forget_inflight_rounds();
         }
         if led_term != self.led_term {
-            self.counters.elections_won += u64::from(led_term != 0);
+            self.cx.counters.elections_won += u64::from(led_term != 0);
             self.led_term = led_term;
-            self.acceptance = None;
+            self.cx.writes.acceptance = None;
             self.sealing = split::Sealing::default();
             self.expiry = expiry::Expiry::default();
             self.reads.forget_rounds();
@@ -769,8 +721,8 @@ impl Group {
     /// Answers `NotLeader` to all queued writes, and to all reads that need the leader.
     #[cold]
     fn redirect_waiters(&mut self, ports: &mut impl Ports) {
-        let hint = self.leader_hint().to_owned();
-        let queued = self.queue.take_all().into_iter().flat_map(|b| b.origins);
+        let hint = self.cx.leader_hint().to_owned();
+        let queued = self.cx.writes.queue.take_all().into_iter().flat_map(|b| b.origins);
         for origin in queued.chain(self.reads.take_leaders()) {
             // A follower retries its ReadIndex request with the next leader by itself.
             if !matches!(origin, Origin::Follower { .. }) {
@@ -787,7 +739,7 @@ impl Group {
         // The other replicas may still commit what was proposed.
         self.lose_inflight(u64::MAX, ports);
         self.refuse_if_sealed(ports);
-        let queued = self.queue.take_all().into_iter().flat_map(|batch| batch.origins);
+        let queued = self.cx.writes.queue.take_all().into_iter().flat_map(|batch| batch.origins);
         for origin in queued.chain(std::mem::take(&mut self.reads).into_origins()) {
             if !matches!(origin, Origin::Follower { .. }) {
                 ports.reply(origin, Status::NotHere(epoch));
@@ -797,25 +749,25 @@ impl Group {
 
     /// Whether the next turn has work for this group. Waiting reads count, since they may have become executable.
     pub(crate) fn has_work(&self) -> bool {
-        self.raft.has_ready()
+        self.cx.raft.has_ready()
             || self.has_proposable()
             || self.reads.is_waiting()
             || self.has_waiting_tries()
-            || self.raft.is_snapshot_wanted()
+            || self.cx.raft.is_snapshot_wanted()
     }
 
     /// Whether the group is idle, so that the next ticks do not matter: nothing is in flight, a leader has nothing to
     /// send, and a follower is in contact with its leader.
     pub(crate) fn is_quiescent(&self) -> bool {
-        self.queue.is_empty()
-            && self.inflight.is_empty()
+        self.cx.writes.queue.is_empty()
+            && self.cx.writes.inflight.is_empty()
             && !self.reads.is_waiting()
             && !self.unpersisted.has_snapshot()
-            && !self.has_long_work()
+            && !self.cx.long.has_work()
             && !self.has_transactions()
-            && self.acceptance.is_none()
+            && self.cx.writes.acceptance.is_none()
             && !self.is_writing_snapshot()
-            && self.raft.is_quiescent()
+            && self.cx.raft.is_quiescent()
     }
 
     /// Replaces the state with that of an installed snapshot, and returns the old state.
@@ -823,34 +775,72 @@ impl Group {
         self.snapshots = snapshot_size::SnapshotState::new(&machine);
         // Hit and miss counters are local statistics, so they survive the replacement.
         if let Machine::Partition(new) = &machine {
-            new.store().set_lookups(self.lookups());
+            new.store().set_lookups(self.cx.lookups());
         }
-        self.floor = time::Floor::NONE;
-        std::mem::replace(&mut self.machine, machine)
+        self.cx.floor = time::Floor::NONE;
+        std::mem::replace(&mut self.cx.machine, machine)
     }
 
     /// Frees the partition's state at once. The caller must [install](Self::install) another before anything else uses the replica.
     pub(crate) fn drop_state(&mut self) {
-        if let Machine::Partition(machine) = &self.machine {
+        if let Machine::Partition(machine) = &self.cx.machine {
             self.install(Machine::Partition(Box::new(machine.emptied())));
         }
     }
 
     /// Consumes the replica, and returns its large parts so that they can be freed on another thread.
     pub(crate) fn into_garbage(mut self) -> impl std::fmt::Debug + Send {
-        (self.machine, self.raft.take_entries())
+        (self.cx.machine, self.cx.raft.take_entries())
     }
 
     /// Whether the log should be compacted: its size, plus a weight for entries that are slow to apply, exceeds both
     /// `bytes_min` and the size of the data.
     pub(crate) fn is_compaction_due(&self, log_bytes: u64, bytes_min: u64) -> bool {
-        let data = match &self.machine {
-            Machine::Partition(m) => m.store().logical_bytes(),
-            Machine::Meta(_) => 0,
-        };
+        let data = self.cx.store().map_or(0, Store::logical_bytes);
         // A snapshot would slow a replay down, and the rest of the log would soon require another one.
         !self.is_writing_snapshot()
             && !self.is_replaying()
-            && log_bytes + self.long.log_weight() > bytes_min.max(data)
+            && log_bytes + self.cx.long.log_weight() > bytes_min.max(data)
+    }
+
+    /// Whether this replica has applied a seal.
+    #[inline]
+    pub fn is_sealed(&self) -> bool {
+        self.cx.is_sealed()
+    }
+
+    #[inline]
+    pub(crate) fn follow_level(&mut self) {
+        self.cx.follow_level()
+    }
+
+    /// Sets the cluster's time. A replica that has waited for it may lead from now on.
+    pub(crate) fn set_cluster_time(&mut self, time: ClusterTime, now_us: u64) {
+        let has_waited = !self.cx.knows_time();
+        self.cx.cluster_time = time;
+        if self.may_lead(now_us) {
+            self.cx.raft.allow_leading(true);
+            // A sole voter has no rival to wait for.
+            if has_waited && self.cx.raft.is_singleton() {
+                self.cx.raft.campaign();
+            }
+        }
+    }
+
+    /// The time of the last applied entry, in ms since 1970; 0 for the meta group.
+    #[inline]
+    pub fn log_time_ms(&self) -> u64 {
+        self.cx.log_time_ms()
+    }
+
+    /// The partition's time in ms since 1970.
+    #[inline]
+    pub fn time_ms(&self, now: Now) -> u64 {
+        self.cx.time_ms(now)
+    }
+
+    #[inline]
+    pub(crate) fn running_script(&self) -> Option<Arc<Running>> {
+        self.cx.running_script()
     }
 }

@@ -16,16 +16,16 @@ impl Group {
     /// Prefetches what proposing, appending or committing an entry reads.
     pub(crate) fn prefetch(&self) {
         prefetch(ptr::from_ref(self), 1);
-        self.raft.prefetch();
-        prefetch(self.replicas.peers.as_ptr(), self.replicas.peers.len());
-        if self.raft.is_leader() {
-            prefetch(self.inflight.as_slices().0.as_ptr(), 1);
+        self.cx.raft.prefetch();
+        prefetch(self.cx.replicas.peers.as_ptr(), self.cx.replicas.peers.len());
+        if self.cx.raft.is_leader() {
+            prefetch(self.cx.writes.inflight.as_slices().0.as_ptr(), 1);
         }
     }
 
     /// Prefetches the state machine, and the entries that it is about to apply.
     pub(crate) fn prefetch_machine(&self) {
-        let Machine::Partition(machine) = &self.machine else { return };
+        let Machine::Partition(machine) = &self.cx.machine else { return };
         prefetch(ptr::from_ref(&**machine), 1);
         for entry in self.taken_entries().iter().take(ENTRIES_MAX) {
             prefetch(entry.data.as_ptr(), entry.data.len().min(ENTRY_BYTES_MAX));
@@ -34,9 +34,9 @@ impl Group {
 
     /// Prefetches what the state machine points to. [`Group::prefetch_machine`] must come some time before.
     pub(crate) fn prefetch_machine_parts(&self) {
-        let Machine::Partition(machine) = &self.machine else { return };
-        machine.prefetch_parts(&self.long.turns);
-        if let Some(proposal) = self.inflight.front() {
+        let Machine::Partition(machine) = &self.cx.machine else { return };
+        machine.prefetch_parts(&self.cx.long.turns);
+        if let Some(proposal) = self.cx.writes.inflight.front() {
             prefetch(proposal.origins.as_ptr(), 1);
         }
     }

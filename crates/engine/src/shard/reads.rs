@@ -34,7 +34,7 @@ use order::{Connection, WaitingConnections};
 use ringfort_resp::Command;
 use ringfort_store::Task;
 use ringfort_wire::GroupId;
-use ringfort_wire::entry::{Op, OpKind};
+use ringfort_wire::entry::OpKind;
 use ringfort_wire::request::NEEDS_LOG;
 use ringfort_wire::request::Status;
 use rounds::Round;
@@ -77,8 +77,6 @@ pub(super) struct Reads {
     age_max_us: u64,
     /// Whether a read has timed out on this follower. Until a round settles, further reads are redirected at once.
     is_behind: bool,
-    /// The last term in which this replica, as leader, applied an entry of its own term.
-    applied_term: u64,
 }
 
 /// A borrowed view of a read, for executing it.
@@ -297,7 +295,7 @@ impl Group {
         ports: &mut impl Ports,
         executed: &mut ExecutedReads,
     ) {
-        let (is_leader, may_follow) = (self.raft.is_leader(), arrival == Arrival::ForReplica);
+        let (is_leader, may_follow) = (self.cx.raft.is_leader(), arrival == Arrival::ForReplica);
         if !is_leader && !may_follow {
             self.answer_not_leader(s.origin, ports);
             return;
@@ -308,22 +306,23 @@ impl Group {
         self.reads.is_used = true;
         let is_covered = self.is_covered(now.boot_us);
         // A follower that has seen no leader since it started has nobody to ask for a read index.
-        let is_new = self.leadership.known_leader() == 0 && self.raft.leader().is_none();
+        let is_new = self.leadership.known_leader() == 0 && self.cx.raft.leader().is_none();
         // Redirect at once if waiting for a round would probably time out.
         if !is_leader
-            && ((self.reads.is_behind || is_new || self.is_replaying()) && !is_covered || !self.knows_time())
+            && ((self.reads.is_behind || is_new || self.is_replaying()) && !is_covered
+                || !self.cx.knows_time())
         {
             self.answer_not_leader(s.origin, ports);
             return;
         }
-        let accepted_batch = || self.slot_waits_of(s.body).accepted_batch.unwrap_or(0);
+        let accepted_batch = || self.cx.slot_waits_of(s.body).accepted_batch.unwrap_or(0);
         let mut read = ReadCommand {
             origin: s.origin,
             session: s.session,
             seq: s.seq,
             body: s.body,
             since_us: now.boot_us,
-            after_batch: if s.is_after_queued { self.queue.last_batch() } else { accepted_batch() },
+            after_batch: if s.is_after_queued { self.cx.writes.queue.last_batch() } else { accepted_batch() },
             time_ms: None,
             may_follow,
             queued: None,
@@ -359,43 +358,26 @@ impl Group {
         let Origin::Follower { replica, round } = origin else { return ports.reply(origin, status) };
         if let Status::Done(index) = status
             && let Ok(index) = index.try_into()
-            && let Some(node) = self.node_of(replica)
+            && let Some(node) = self.cx.node_of(replica)
         {
-            let answer = self.raft.answer_read_index(replica, round, u64::from_le_bytes(index));
-            ports.send(self.id, self.incarnation, node, &answer);
+            let answer = self.cx.raft.answer_read_index(replica, round, u64::from_le_bytes(index));
+            ports.send(self.cx.id, self.cx.incarnation, node, &answer);
         }
     }
 
     fn answer_not_leader(&self, origin: Origin, ports: &mut impl Ports) {
-        self.answer_read(origin, Status::NotLeader(self.leader_hint()), ports);
-    }
-
-    /// Whether this replica leads and has applied an entry of its own term (Raft §8) and of a level that is served.
-    ///
-    /// It has then applied every write that earlier leaders acknowledged. Its own acknowledged writes are applied too,
-    /// because it replies only after applying.
-    #[inline]
-    pub(super) fn is_lease_usable(&mut self) -> bool {
-        if !self.raft.is_leader() {
-            return false;
-        }
-        // Cache the result: once true, it stays true for the rest of the term.
-        let term = self.raft.term();
-        if self.reads.applied_term != term && self.raft.is_own_term_applied() && !self.lags_in_level() {
-            self.reads.applied_term = term;
-        }
-        self.reads.applied_term == term
+        self.answer_read(origin, Status::NotLeader(self.cx.leader_hint()), ports);
     }
 
     /// Whether a read may be executed at once: the leader's lease holds, or the follower is fresh enough.
     #[inline]
     pub(super) fn is_covered(&mut self, now_us: u64) -> bool {
-        if self.raft.is_leader() {
+        if self.cx.raft.is_leader() {
             // Followers may already have applied and served every committed entry while the leader waits for its own
             // disk. Reading before it has caught up would go back in time.
-            self.is_lease_usable()
-                && self.raft.applied_index() == self.raft.commit_index()
-                && self.lease.covers(self.raft.term(), now_us)
+            self.cx.is_lease_usable()
+                && self.cx.raft.applied_index() == self.cx.raft.commit_index()
+                && self.cx.lease.covers(self.cx.raft.term(), now_us)
         } else {
             self.reads.is_younger(self.reads.age_max_us, now_us)
         }
@@ -411,21 +393,21 @@ impl Group {
         executed: &mut ExecutedReads,
     ) -> Attempt {
         // A partly applied entry must not be visible, and a client must see its own earlier writes.
-        if self.is_busy() || !self.is_batch_done(read.after_batch) {
+        if self.cx.long.is_busy() || !self.cx.writes.is_batch_done(read.after_batch) {
             return Attempt::After(read.after_batch);
         }
-        if self.lags_in_level() {
-            self.follow_level();
+        if self.cx.lags_in_level() {
+            self.cx.follow_level();
             return Attempt::After(read.after_batch);
         }
-        let Machine::Partition(machine) = &self.machine else { return Attempt::After(u64::MAX) };
+        let Machine::Partition(machine) = &self.cx.machine else { return Attempt::After(u64::MAX) };
         // The children may have newer data. `serve_reads` refuses the read, behind the writes that came before it.
         if machine.seal().is_some() {
             return Attempt::After(read.after_batch);
         }
         // This comes before the read can be parked. An earlier read of its connection may wait for the same write, and a
         // parked read would pass that one.
-        let is_followers = !self.raft.is_leader();
+        let is_followers = !self.cx.raft.is_leader();
         if !is_followers && !machine.is_applied(read.session, read.seq) {
             return Attempt::After(read.after_batch);
         }
@@ -434,15 +416,15 @@ impl Group {
             // Check the size first, to avoid copying megabytes that would be thrown away.
             let value_bytes = machine.value_bytes(read.body);
             if room < value_bytes {
-                return park(self.id, read, value_bytes, ports, executed);
+                return park(self.cx.id, read, value_bytes, ports, executed);
             }
         }
-        let (now_ms, lookups) = (self.time_ms(now), self.lookups());
+        let (now_ms, lookups) = (self.cx.time_ms(now), self.cx.lookups());
         // The time may have returned since the read's first attempt, or since the grant of a hold.
         let mut read_ms = read.time_ms.map_or(now_ms, |ms| ms.clamp(machine.log_time_ms(), now_ms));
         let mut is_ahead_of_hold = false;
         // The client's writes are applied by now, so the read's place in the queues is behind them.
-        if !is_followers && self.slot_waits_of(read.body).has_queue {
+        if !is_followers && self.cx.slot_waits_of(read.body).has_queue {
             let mut noted = None;
             let queued = read.queued.unwrap_or_else(|| noted.insert(machine.queue_read(read.body)));
             let after = (read.seq != 0 || read.after_batch != 0).then_some((read.session, read.seq));
@@ -457,11 +439,8 @@ impl Group {
                         .map_or(Attempt::After(read.after_batch), |noted| Attempt::Queued(Box::new(noted)));
                 }
                 ReadTurn::Overtaken(slot) => {
-                    let body = &slot_barrier(slot);
-                    let barrier =
-                        Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body };
-                    self.push(Origin::None, &barrier);
-                    return Attempt::After(self.queue.last_batch());
+                    self.cx.push_own(OpKind::Command, &slot_barrier(slot));
+                    return Attempt::After(self.cx.writes.queue.last_batch());
                 }
                 ReadTurn::Stuck => {
                     self.answer_read(read.origin, Status::Refused(SLOT_STUCK), ports);
@@ -475,12 +454,12 @@ impl Group {
             // A follower's ReadIndex request. Send it the commit index too, or it could not apply that far before the
             // next entry or heartbeat.
             Origin::Follower { replica, .. } => {
-                self.raft.send_commit(replica);
-                scratch.extend_from_slice(&self.raft.applied_index().to_le_bytes());
+                self.cx.raft.send_commit(replica);
+                scratch.extend_from_slice(&self.cx.raft.applied_index().to_le_bytes());
                 (ReadOutcome::Done, None)
             }
             _ if is_backup_request(read.body) => {
-                Probe::write(machine, self.incarnation, self.raft.applied_index(), scratch);
+                Probe::write(machine, self.cx.incarnation, self.cx.raft.applied_index(), scratch);
                 (ReadOutcome::Done, None)
             }
             _ if !is_followers
@@ -489,7 +468,7 @@ impl Group {
                 (outcome, None)
             }
             // The write must get its refusal, even if it would change nothing.
-            _ if self.refuses_writes()
+            _ if self.cx.writes.are_refused()
                 && read.body.starts_with(&(Command::Unchanged as u16).to_le_bytes()) =>
             {
                 machine.put_version(read.body, read_ms, is_ahead_of_hold, scratch);
@@ -498,39 +477,43 @@ impl Group {
             }
             _ => {
                 machine.put_version(read.body, read_ms, is_ahead_of_hold, scratch);
-                machine.read_beside_holds(read_ms, is_followers, self.limits.turn_steps, read.body, scratch)
+                machine.read_beside_holds(
+                    read_ms,
+                    is_followers,
+                    self.cx.limits.turn_steps,
+                    read.body,
+                    scratch,
+                )
             }
         };
         executed.steps += machine.store().take_spent();
         // A task cannot wait for an entry later, and may meet any key.
-        let must_log_time = self.has_hidden_unlogged_expiry(read_ms)
+        let must_log_time = self.cx.has_hidden_unlogged_expiry(read_ms)
             || task.as_ref().is_some_and(Task::needs_keyspace)
                 && read_ms > machine.log_time_ms()
                 && machine.store().is_anything_due(read_ms);
         let value = match outcome {
             ReadOutcome::Done | ReadOutcome::Large(_) if must_log_time => {
                 executed.bytes.truncate(start);
-                self.restore_lookups(lookups);
+                self.cx.restore_lookups(lookups);
                 // A follower waits for the entry with which its leader deletes the key.
-                if !is_followers && self.queue.is_empty() {
-                    self.queue.start_batch();
+                if !is_followers && self.cx.writes.queue.is_empty() {
+                    self.cx.writes.queue.start_batch();
                 }
-                return Attempt::Expired(self.queue.last_batch(), read_ms);
+                return Attempt::Expired(self.cx.writes.queue.last_batch(), read_ms);
             }
             ReadOutcome::AwaitsWrite => return Attempt::After(read.after_batch),
             ReadOutcome::Expired(keys) => {
                 // Expiry goes through the log, so that no replica can show the key again later. The retry counts its
                 // own hits and misses.
                 executed.bytes.truncate(start);
-                self.restore_lookups(lookups);
+                self.cx.restore_lookups(lookups);
                 self.queue_deletions(keys);
-                return Attempt::Expired(self.queue.last_batch(), read_ms);
+                return Attempt::Expired(self.cx.writes.queue.last_batch(), read_ms);
             }
             ReadOutcome::Untracked => {
-                let body = &PartitionMachine::track_body(read.body);
-                let track = Op { kind: OpKind::Track, database: 0, session: 0, seq: 0, acked: 0, body };
-                self.push(Origin::None, &track);
-                return Attempt::After(self.queue.last_batch());
+                self.cx.push_own(OpKind::Track, &PartitionMachine::track_body(read.body));
+                return Attempt::After(self.cx.writes.queue.last_batch());
             }
             ReadOutcome::Done | ReadOutcome::Refused => None,
             ReadOutcome::Large(value) => Some(value),
@@ -540,11 +523,11 @@ impl Group {
         if let Some(task) = task {
             let version = executed.bytes.split_off(start);
             if !self.has_long_read_permit(read.origin, ports, executed) {
-                self.restore_lookups(lookups);
+                self.cx.restore_lookups(lookups);
                 return Attempt::NoPermit;
             }
             let _permit = Rc::clone(executed.long_read_permits.get_or_insert_default());
-            self.long.read = Some(LongRead {
+            self.cx.long.read = Some(LongRead {
                 origin: read.origin,
                 task,
                 version,
@@ -562,19 +545,19 @@ impl Group {
         // The reply does not fit. Discard it, and execute the read again when there is room.
         if room < reply_bytes && !is_long {
             scratch.truncate(start);
-            self.restore_lookups(lookups);
-            return park(self.id, read, reply_bytes, ports, executed);
+            self.cx.restore_lookups(lookups);
+            return park(self.cx.id, read, reply_bytes, ports, executed);
         }
         ports.reserve(read.origin, reply_bytes);
-        if is_long || value.is_some() || self.limits.large_reply_bytes < reply_bytes {
-            ports.delay_later_reads(self.id, read.origin);
+        if is_long || value.is_some() || self.cx.limits.large_reply_bytes < reply_bytes {
+            ports.delay_later_reads(self.cx.id, read.origin);
         }
         // Keep the command too: `finish_read` requeues it if the lease has run out by then.
         scratch.extend_from_slice(read.body);
         let command = (reply.1, scratch.len());
         (self.reads.has_unfinished, self.reads.requeued) = (true, 0);
         executed.reads.push(ExecutedRead {
-            group: self.id,
+            group: self.cx.id,
             origin: read.origin,
             session: read.session,
             seq: read.seq,
@@ -592,7 +575,7 @@ impl Group {
 
     /// Whether a long read may start. Its reply size is not known in advance, so `origin` must have unlimited room.
     fn has_long_read_permit(&self, origin: Origin, ports: &impl Ports, executed: &ExecutedReads) -> bool {
-        self.long.read.is_none() && executed.has_long_read_permit() && ports.has_room_for_long_read(origin)
+        self.cx.long.read.is_none() && executed.has_long_read_permit() && ports.has_room_for_long_read(origin)
     }
 
     /// Arrival time (µs) of the first long read that waits for a permit, if any.
@@ -614,11 +597,11 @@ impl Group {
             self.read(ask, now, ports, executed);
         }
         self.refuse_if_sealed(ports);
-        if self.raft.is_leader() || !self.has_uncompared_entries() {
-            self.reads.settle(self.raft.applied_index());
+        if self.cx.raft.is_leader() || !self.has_uncompared_entries() {
+            self.reads.settle(self.cx.raft.applied_index());
         }
         self.serve_waiting(now, ports, executed);
-        if self.raft.is_leader() {
+        if self.cx.raft.is_leader() {
             self.start_quorum_round(now);
         } else {
             self.start_follower_round(now, ports);
@@ -637,7 +620,7 @@ impl Group {
 
     fn serve_waiting(&mut self, now: Now, ports: &mut impl Ports, executed: &mut ExecutedReads) {
         let is_covered = self.is_covered(now.boot_us);
-        let is_leader = self.raft.is_leader();
+        let is_leader = self.cx.raft.is_leader();
         let confirmed = self.reads.confirmed.0;
         // Rotate through the queue once. Reads that keep waiting are re-registered in order, so each read is held back
         // only by earlier ones.
@@ -675,7 +658,7 @@ impl Group {
             if !is_over && let Some(busy) = self.busy_error() {
                 // A slow follower may still be in a script that its leader has long finished.
                 let status =
-                    if is_leader { Status::Refused(busy) } else { Status::NotLeader(self.leader_hint()) };
+                    if is_leader { Status::Refused(busy) } else { Status::NotLeader(self.cx.leader_hint()) };
                 self.answer_read(read.origin, status, ports);
                 is_over = true;
             }
@@ -686,7 +669,7 @@ impl Group {
             // as it can; a direct client gets more time only while it is seen to drain them.
             let is_taking_replies = matches!(read.origin, Origin::Link { .. })
                 || Connection::of(read.origin).is_some_and(|connection| draining.contains(&connection));
-            let waits_for_work = self.has_long_work() || read.is_long && !executed.has_long_read_permit();
+            let waits_for_work = self.cx.long.has_work() || read.is_long && !executed.has_long_read_permit();
             // A hold ends or gets stuck, so a read that waits for one, or behind such a read, needs no timeout.
             is_slot_awaited |= read.queued.is_some();
             let waits_for_slot = read.queued.is_some() || is_held && is_slot_awaited;
@@ -719,13 +702,13 @@ impl Group {
         ports: &mut impl Ports,
     ) -> Option<u64> {
         self.reads.has_unfinished = false;
-        let is_leader = self.raft.is_leader();
+        let is_leader = self.cx.raft.is_leader();
         let is_covered = match read.is_followers {
             true => self.reads.is_younger(self.reads.age_max_us, now.boot_us),
-            false => is_leader && self.lease.covers(self.raft.term(), now.boot_us),
+            false => is_leader && self.cx.lease.covers(self.cx.raft.term(), now.boot_us),
         };
         // A long read continues only if it passes the check below, and has not been aborted in the meantime.
-        let long = self.long.read.take_if(|long| read.is_long && long.origin == read.origin);
+        let long = self.cx.long.read.take_if(|long| read.is_long && long.origin == read.origin);
         // A read must not be answered before an earlier one of its connection is executed again.
         let follows_requeued = || {
             let (own, mut requeued) =
@@ -762,25 +745,25 @@ impl Group {
         // The read is valid. Update the statistics, then reply, or let a long read continue.
         let mut age_us = None;
         if read.is_followers {
-            self.counters.follower_reads += 1;
+            self.cx.counters.follower_reads += 1;
             if !read.is_confirmed {
                 let age = now.boot_us.saturating_sub(self.reads.confirmed.1);
-                self.counters.follower_age_us_max = self.counters.follower_age_us_max.max(age);
+                self.cx.counters.follower_age_us_max = self.cx.counters.follower_age_us_max.max(age);
                 age_us = Some(age);
             }
         } else if !matches!(read.origin, Origin::Follower { .. }) {
             let by = match read.is_confirmed {
-                true => &mut self.counters.round_reads,
-                false => &mut self.counters.lease_reads,
+                true => &mut self.cx.counters.round_reads,
+                false => &mut self.cx.counters.lease_reads,
             };
             *by += 1;
         }
-        if read.since_us < self.times.turn_us && !read.is_long {
-            self.times.answer_read(read.since_us, self.times.turn_us);
+        if read.since_us < self.cx.times.turn_us && !read.is_long {
+            self.cx.times.answer_read(read.since_us, self.cx.times.turn_us);
         }
         let reply = &bytes[read.reply.0..read.reply.1];
         match (long, read.value) {
-            (Some(long), _) => self.long.read = Some(LongRead { is_allowed: true, ..long }),
+            (Some(long), _) => self.cx.long.read = Some(LongRead { is_allowed: true, ..long }),
             (None, Some(value)) => ports.reply_large(read.origin, reply, value),
             (None, None) => self.answer_read(read.origin, Status::Done(reply), ports),
         }

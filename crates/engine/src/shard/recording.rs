@@ -191,7 +191,7 @@ impl Drop for Recording {
 impl Group {
     /// The state machine, for its recording; `None` for the meta group.
     pub(crate) fn recorded_machine(&mut self) -> Option<&mut PartitionMachine> {
-        match &mut self.machine {
+        match &mut self.cx.machine {
             Machine::Partition(machine) => Some(machine),
             Machine::Meta(_) => None,
         }
@@ -199,16 +199,17 @@ impl Group {
 
     /// The history of what this replica has applied, from the index `from` on.
     pub(crate) fn history(&self, from: u64) -> History {
-        let Machine::Partition(machine) = &self.machine else { return History::default() };
-        machine.history().between(from, self.raft.applied_index())
+        let Machine::Partition(machine) = &self.cx.machine else { return History::default() };
+        machine.history().between(from, self.cx.raft.applied_index())
     }
 
     /// What this replica has recorded, and how far that reaches.
     pub(crate) fn recording(&self) -> Option<(&Recording, Progress)> {
-        let Machine::Partition(machine) = &self.machine else { return None };
-        let (recording, applied) = (machine.recording()?, self.raft.applied_index());
-        let is_leader =
-            self.raft.is_leader() && self.raft.is_own_term_applied() && applied >= self.raft.commit_index();
+        let Machine::Partition(machine) = &self.cx.machine else { return None };
+        let (recording, applied) = (machine.recording()?, self.cx.raft.applied_index());
+        let is_leader = self.cx.raft.is_leader()
+            && self.cx.raft.is_own_term_applied()
+            && applied >= self.cx.raft.commit_index();
         Some((
             recording,
             Progress { through: applied.max(recording.last_index()), unread_since_ms: None, is_leader },

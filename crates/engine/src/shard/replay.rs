@@ -12,25 +12,25 @@ impl Group {
     /// Whether the replica still applies the log that it found at its start.
     #[inline]
     pub fn is_replaying(&self) -> bool {
-        self.raft.is_replaying()
+        self.cx.raft.is_replaying()
     }
 
     /// Leaves the committed entries of the log to [`Group::read_replay_batch`], if there are any. Call it before the first round.
     pub(crate) fn begin_replay(&mut self) {
-        self.raft.begin_replay();
+        self.cx.raft.begin_replay();
         self.set_disk_degraded(false);
     }
 
     /// Moves the next batch of the log into the backlog, which must be empty; or ends the replay if nothing is left.
     pub(crate) fn read_replay_batch(&mut self) {
-        debug_assert!(!self.has_long_work(), "the last batch is applied");
-        for entry in self.raft.take_replay_batch(self.limits.committed_bytes / BATCHES_PER_ROUND) {
-            self.long.hold(entry);
+        debug_assert!(!self.cx.long.has_work(), "the last batch is applied");
+        for entry in self.cx.raft.take_replay_batch(self.cx.limits.committed_bytes / BATCHES_PER_ROUND) {
+            self.cx.long.hold(entry);
         }
     }
 
     /// Ends the replay if every committed entry that this replica has is applied.
     pub(crate) fn end_replay_if_done(&mut self) {
-        self.raft.end_replay_if_done();
+        self.cx.raft.end_replay_if_done();
     }
 }

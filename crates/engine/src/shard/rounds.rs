@@ -39,7 +39,8 @@ impl Group {
     #[inline]
     pub(crate) fn step_fast(&mut self, message: &FastMessage<'_>) -> bool {
         let is_response = message.data.is_none();
-        let is_handled = (is_response || !self.is_backlog_full()) && self.raft.step_fast(message);
+        let is_handled = (is_response || !self.cx.long.is_backlog_full(&self.cx.limits))
+            && self.cx.raft.step_fast(message);
         if is_handled {
             self.take_report(message.from, is_response, message.memory_figure);
         }
@@ -48,9 +49,9 @@ impl Group {
 
     /// Sends the entry that was just proposed on the fast path.
     pub(super) fn replicate(&mut self, ports: &mut impl Ports) {
-        self.raft.replicate(|append| {
-            if let Some(node) = self.replicas.node_of(append.to) {
-                ports.send_fast(self.id, self.incarnation, node, append);
+        self.cx.raft.replicate(|append| {
+            if let Some(node) = self.cx.replicas.node_of(append.to) {
+                ports.send_fast(self.cx.id, self.cx.incarnation, node, append);
             }
         });
     }
@@ -62,9 +63,10 @@ impl Group {
     /// reach the log, with the round's hard state, before [`Group::persisted`] is called with its number.
     pub(crate) fn take_round(&mut self, ports: &mut impl Ports) -> Option<Round> {
         self.check_role(ports);
-        let round = self.raft.take_round(&mut self.taken.committed, &mut self.taken.reads)?;
+        let round = self.cx.raft.take_round(&mut self.taken.committed, &mut self.taken.reads)?;
         debug_assert!(
-            [self.raft.applied_index(), self.raft.commit_index(), self.raft.last_index()].is_sorted(),
+            [self.cx.raft.applied_index(), self.cx.raft.commit_index(), self.cx.raft.last_index()]
+                .is_sorted(),
             "applied <= commit <= last"
         );
         self.check_role(ports);
@@ -73,7 +75,7 @@ impl Group {
         if round.changes_term_or_vote {
             self.unpersisted.hard_state_round = Some(round.number);
         }
-        if self.raft.has_messages() {
+        if self.cx.raft.has_messages() {
             self.send_or_hold(&round, ports);
         }
         if let Some((index, _)) = round.snapshot {
@@ -86,13 +88,13 @@ impl Group {
 
     fn send_or_hold(&mut self, round: &Round, ports: &mut impl Ports) {
         let is_term_durable = self.unpersisted.hard_state_round.is_none();
-        for message in self.raft.take_messages() {
+        for message in self.cx.raft.take_messages() {
             // Votes and acknowledgements wait for the disk, or a crash could undo what they promise. A heartbeat
             // response promises only its term.
             if round.holds_messages && !(is_term_durable && message.is_heartbeat_response()) {
                 self.unpersisted.messages.push_back((round.number, message));
-            } else if let Some(node) = self.replicas.node_of(message.to()) {
-                ports.send(self.id, self.incarnation, node, &message);
+            } else if let Some(node) = self.cx.replicas.node_of(message.to()) {
+                ports.send(self.cx.id, self.cx.incarnation, node, &message);
             }
         }
     }
@@ -100,12 +102,12 @@ impl Group {
     /// Sends pending heartbeats and heartbeat responses without a full round, if no other message is pending and the
     /// term is durable.
     pub(super) fn send_heartbeats(&mut self, ports: &mut impl Ports) {
-        if !self.raft.has_messages() || self.unpersisted.hard_state_round.is_some() {
+        if !self.cx.raft.has_messages() || self.unpersisted.hard_state_round.is_some() {
             return;
         }
-        for message in self.raft.take_heartbeats() {
-            if let Some(node) = self.replicas.node_of(message.to()) {
-                ports.send(self.id, self.incarnation, node, &message);
+        for message in self.cx.raft.take_heartbeats() {
+            if let Some(node) = self.cx.replicas.node_of(message.to()) {
+                ports.send(self.cx.id, self.cx.incarnation, node, &message);
             }
         }
     }
@@ -113,7 +115,7 @@ impl Group {
     /// Takes the committed entries if a full round would yield nothing else. If it returns `true`,
     /// [`Group::apply_taken`] must follow.
     pub(crate) fn take_committed(&mut self) -> bool {
-        self.raft.take_committed(&mut self.taken.committed)
+        self.cx.raft.take_committed(&mut self.taken.committed)
     }
 
     /// Whether [`Group::apply_taken`] has something to do.
@@ -128,7 +130,7 @@ impl Group {
 
     /// Whether an election is open, and this replica's term or vote in it waits for the disk.
     pub(super) fn has_unsent_vote(&self) -> bool {
-        self.unpersisted.hard_state_round.is_some() && self.raft.leader().is_none()
+        self.unpersisted.hard_state_round.is_some() && self.cx.raft.leader().is_none()
     }
 
     /// The committed entries that [`Group::apply_taken`] is about to apply.
@@ -143,9 +145,9 @@ impl Group {
         max: usize,
         visit: &mut impl FnMut(&'a Store, KeyLocation),
     ) {
-        let Machine::Partition(machine) = &self.machine else { return };
+        let Machine::Partition(machine) = &self.cx.machine else { return };
         let entries = self.taken.committed.iter().filter(|entry| entry.kind == raft::ENTRY_NORMAL);
-        self.long.turns.look_ahead(
+        self.cx.long.turns.look_ahead(
             machine.store(),
             entries.map(|entry| (entry.index, &entry.data[..])),
             max,
@@ -156,12 +158,12 @@ impl Group {
     /// Moves a partition's taken entries to its empty backlog. Returns whether it did. [`Group::apply_taken`] must still follow.
     #[cold]
     pub(crate) fn postpone_taken(&mut self) -> bool {
-        if self.store().is_none() || self.holds_entries() || self.taken.committed.is_empty() {
+        if self.cx.store().is_none() || self.cx.long.holds_entries() || self.taken.committed.is_empty() {
             return false;
         }
         let committed = std::mem::take(&mut self.taken.committed);
         committed.iter().for_each(|entry| self.hold_entry(entry));
-        self.raft.keep_cached(&committed);
+        self.cx.raft.keep_cached(&committed);
         true
     }
 
@@ -172,13 +174,13 @@ impl Group {
     pub(crate) fn apply_taken(&mut self, ports: &mut impl Ports) -> Result<(), ApplyError> {
         let committed = std::mem::take(&mut self.taken.committed);
         self.apply(&committed, ports)?;
-        if self.holds_entries() {
-            self.raft.keep_cached(&committed);
+        if self.cx.long.holds_entries() {
+            self.cx.raft.keep_cached(&committed);
         }
         // A ReadIndex round that a quorum confirmed also renews the lease.
         for &(round, index) in &self.taken.reads {
             if let Some(issued_us) = self.reads.confirm(round, index) {
-                self.lease.confirm(self.raft.term(), issued_us);
+                self.cx.lease.confirm(self.cx.raft.term(), issued_us);
             }
         }
         self.taken.reads.clear();
@@ -191,20 +193,20 @@ impl Group {
         self.unpersisted.hard_state_round.take_if(|round| *round <= number);
         while let Some((_, message)) = self.unpersisted.messages.front().filter(|(round, _)| *round <= number)
         {
-            self.send(message, ports);
+            self.cx.send(message, ports);
             self.unpersisted.messages.pop_front();
         }
         if KEPT_LEN < self.unpersisted.messages.capacity() && !self.holds_messages() {
             self.unpersisted.messages.shrink_to(KEPT_LEN);
         }
-        if let Some(acknowledgement) = self.raft.persisted(number)
-            && let Some(node) = self.replicas.node_of(acknowledgement.to)
+        if let Some(acknowledgement) = self.cx.raft.persisted(number)
+            && let Some(node) = self.cx.replicas.node_of(acknowledgement.to)
         {
-            ports.send_fast(self.id, self.incarnation, node, &acknowledgement);
+            ports.send_fast(self.cx.id, self.cx.incarnation, node, &acknowledgement);
         }
         if let Some((_, index)) = self.unpersisted.installing.take_if(|(round, _)| *round <= number) {
             // Report the snapshot as applied only now: the engine requires it to be persisted first.
-            self.raft.applied(index);
+            self.cx.raft.applied(index);
         }
     }
 }

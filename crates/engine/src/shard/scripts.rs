@@ -4,15 +4,14 @@
 use super::machine::parse;
 use super::machine::script::{Budget, Running};
 use super::raft::TICK_MS;
-use super::{Group, Machine, Origin, Ports, Submission};
+use super::{Group, Machine, Ports, Submission};
 use ringfort_cluster::node_report::LongScript;
 use ringfort_resp::{Command, Protocol, ReplyWriter, Rules};
 use ringfort_wire::distributed::UNKILLABLE_BUSY;
-use ringfort_wire::entry::{Op, OpKind};
+use ringfort_wire::entry::OpKind;
 use ringfort_wire::request::{CommandBody, Status};
 use ringfort_wire::working::Overdue;
 use ringfort_wire::{ClusterMap, settings};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The reply to a `ScriptKill` that has ended a script.
@@ -61,30 +60,29 @@ impl Group {
     pub(crate) fn follow_script_settings(&mut self, settings: ScriptSettings) {
         let ScriptSettings { budget, busy_ms } = settings;
         self.scripts.busy_ms = busy_ms;
-        let Machine::Partition(machine) = &mut self.machine else { return };
-        machine.set_cluster_rules(Rules::at(self.replicas.level));
+        let Machine::Partition(machine) = &mut self.cx.machine else { return };
+        machine.set_cluster_rules(Rules::at(self.cx.replicas.level));
         let logged = machine.script_budget();
-        let may_propose = self.raft.is_leader() && self.is_batch_done(self.scripts.budget_after_batch);
-        if may_propose && logged != budget && self.raft.is_own_term_applied() {
+        let may_propose =
+            self.cx.raft.is_leader() && self.cx.writes.is_batch_done(self.scripts.budget_after_batch);
+        if may_propose && logged != budget && self.cx.raft.is_own_term_applied() {
             let (mut body, args) = (Vec::new(), [budget.units, budget.bytes].map(u64::to_le_bytes));
             CommandBody::encode(&mut body, Command::ScriptBudget as u16, Protocol::Resp2, args.iter());
-            self.push(
-                Origin::None,
-                &Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &body },
-            );
-            self.scripts.budget_after_batch = self.queue.last_batch();
+            self.cx.push_own(OpKind::Command, &body);
+            self.scripts.budget_after_batch = self.cx.writes.queue.last_batch();
         }
     }
 
     /// Whether the budget of `settings` is in force, and no entry of this leader is about to replace it.
     pub(crate) fn has_applied_script_settings(&self, settings: ScriptSettings) -> bool {
-        let Machine::Partition(machine) = &self.machine else { return true };
-        machine.script_budget() == settings.budget && self.is_batch_done(self.scripts.budget_after_batch)
+        let Machine::Partition(machine) = &self.cx.machine else { return true };
+        machine.script_budget() == settings.budget
+            && self.cx.writes.is_batch_done(self.scripts.budget_after_batch)
     }
 
     pub(crate) fn script_status(&self) -> Option<ScriptStatus> {
-        let Machine::Partition(machine) = &self.machine else { return None };
-        let running = self.running_script().map(|running| LongScript {
+        let Machine::Partition(machine) = &self.cx.machine else { return None };
+        let running = self.cx.running_script().map(|running| LongScript {
             name: running.name.clone(),
             ms: running.age_ms.load(Relaxed),
             is_killable: !running.is_logged,
@@ -94,7 +92,7 @@ impl Group {
 
     /// The setting `script-bytes`, as this replica has applied it.
     pub(crate) fn script_bytes_max(&self) -> usize {
-        match &self.machine {
+        match &self.cx.machine {
             Machine::Partition(machine) => {
                 usize::try_from(machine.script_budget().bytes).unwrap_or(usize::MAX)
             }
@@ -105,20 +103,7 @@ impl Group {
     /// Sets whether the worker has memory for another run. If not, applying pauses before the next script or EXEC.
     #[inline]
     pub(crate) fn admit_scripts(&mut self, is_admitted: bool) {
-        self.long.turns.may_start_script = is_admitted;
-    }
-
-    /// Whether applying is paused because there is no memory for another script.
-    pub(crate) fn waits_to_start_script(&self) -> bool {
-        self.long.turns.is_stopped() && self.long.turns.waits_to_start_script
-    }
-
-    /// The suspended script, if any.
-    pub(crate) fn running_script(&self) -> Option<Arc<Running>> {
-        match &self.machine {
-            Machine::Partition(machine) if self.has_long_work() => machine.running_script(),
-            _ => None,
-        }
+        self.cx.long.turns.may_start_script = is_admitted;
     }
 
     /// Whether a script was past `busy-reply-threshold` at the last tick.
@@ -129,27 +114,27 @@ impl Group {
     /// Advances the age of the suspended script, and checks it against `busy-reply-threshold`.
     pub(super) fn age_script(&mut self, ticks: u64) {
         let was_overdue = std::mem::take(&mut self.scripts.is_overdue);
-        let Some(running) = self.running_script() else {
+        let Some(running) = self.cx.running_script() else {
             self.scripts.is_overdue = self.is_start_overdue();
             return;
         };
         running.age_ms.fetch_add(ticks * TICK_MS, Relaxed);
         self.scripts.is_overdue = self.is_overdue(&running);
-        if self.scripts.is_overdue && !was_overdue && self.raft.is_leader() {
-            ringfort_net::cluster_event!(WARN, Script, "a script has passed busy-reply-threshold: its partition answers BUSY", group = %self.id, script = running.name);
+        if self.scripts.is_overdue && !was_overdue && self.cx.raft.is_leader() {
+            ringfort_net::cluster_event!(WARN, Script, "a script has passed busy-reply-threshold: its partition answers BUSY", group = %self.cx.id, script = running.name);
         }
     }
 
     fn is_overdue(&self, running: &Running) -> bool {
         // The wait of the oldest entry counts too, so that a series of scripts can reach the threshold even if no
         // single one does.
-        let waited_ms = running.age_ms.load(Relaxed).max(self.long.waited_ms());
+        let waited_ms = running.age_ms.load(Relaxed).max(self.cx.long.waited_ms());
         (1..=waited_ms).contains(&self.scripts.busy_ms) && !running.is_killed.load(Relaxed)
     }
 
     /// Whether the next script has waited for `busy-reply-threshold`, because those of other partitions hold the memory.
     fn is_start_overdue(&self) -> bool {
-        self.waits_to_start_script() && (1..=self.long.waited_ms()).contains(&self.scripts.busy_ms)
+        self.cx.long.waits_to_start_script() && (1..=self.cx.long.waited_ms()).contains(&self.scripts.busy_ms)
     }
 
     /// What kind of script has passed `busy-reply-threshold`, if one has.
@@ -158,7 +143,7 @@ impl Group {
         if !self.scripts.is_overdue {
             return None;
         }
-        let Some(running) = self.running_script() else {
+        let Some(running) = self.cx.running_script() else {
             return self.is_start_overdue().then_some(Overdue::Script);
         };
         let kind = if running.is_function { Overdue::Function } else { Overdue::Script };
@@ -175,7 +160,7 @@ impl Group {
     /// Whether SCRIPT KILL or FUNCTION KILL would end the suspended script.
     #[cold]
     pub(crate) fn is_script_killable(&self) -> bool {
-        self.running_script().is_some_and(|running| !running.is_logged)
+        self.cx.running_script().is_some_and(|running| !running.is_logged)
     }
 
     /// Answers `ScriptKill` and `FunctionStats` at once, without waiting behind the script. Returns whether the read
@@ -198,7 +183,7 @@ impl Group {
 
     #[cold]
     fn running_function(&self, command: &[u8]) -> Option<Vec<u8>> {
-        let running = self.running_script().filter(|running| running.is_function)?;
+        let running = self.cx.running_script().filter(|running| running.is_function)?;
         let (mut told, mut reply) = (Vec::new(), Vec::new());
         let out = &mut ReplyWriter::new(&mut told, parse(command)?.0.protocol);
         out.map(3);
@@ -219,7 +204,7 @@ impl Group {
     }
 
     fn kill_script(&self, is_function: bool) -> &'static [u8] {
-        match self.running_script().filter(|running| running.is_function == is_function) {
+        match self.cx.running_script().filter(|running| running.is_function == is_function) {
             None => b"*2\r\n:0\r\n:0\r\n",
             Some(running) if running.is_logged => b"*2\r\n:0\r\n:1\r\n",
             Some(running) => {

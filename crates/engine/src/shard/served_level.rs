@@ -5,11 +5,11 @@
 //! - A replica leads a partition only once its node's map has that level. Until then it votes and follows.
 //! - A leader reads only from a state that has that level, or that no entry has ever changed.
 
-use super::Group;
+use super::Context;
 use ringfort_resp::level::OLDEST_SERVED;
 use ringfort_wire::GroupId;
 
-impl Group {
+impl Context {
     /// Whether the cluster's level lets this replica lead. The meta group needs a leader to raise that level.
     pub(super) fn has_level_to_lead(&self) -> bool {
         self.id == GroupId::META || self.replicas.level >= OLDEST_SERVED
@@ -26,9 +26,13 @@ impl Group {
 
     /// Makes a leader that lags in level log an empty entry, because only an entry raises the level of a state.
     /// Level-triggered: call it periodically.
-    pub(crate) fn follow_level(&mut self) {
-        if self.lags_in_level() && self.queue.is_empty() && self.inflight.is_empty() && !self.is_sealed() {
-            self.queue.start_batch();
+    pub(super) fn follow_level(&mut self) {
+        if self.lags_in_level()
+            && self.writes.queue.is_empty()
+            && self.writes.inflight.is_empty()
+            && !self.is_sealed()
+        {
+            self.writes.queue.start_batch();
         }
     }
 }

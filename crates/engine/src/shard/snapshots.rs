@@ -10,32 +10,32 @@ impl Group {
     /// Returns `None` if a snapshot is being written, an entry is partly applied, or the snapshot on disk is up to
     /// date.
     pub fn snapshot_begin(&mut self) -> Option<(u64, u64)> {
-        let index = self.raft.applied_index();
-        if self.is_writing_snapshot() || self.is_busy() || !self.needs_snapshot(index) {
+        let index = self.cx.raft.applied_index();
+        if self.is_writing_snapshot() || self.cx.long.is_busy() || !self.needs_snapshot(index) {
             return None;
         }
-        let term = self.raft.term_at(index)?;
-        self.machine.snapshot_begin();
-        self.long.logged_steps = 0;
-        self.snapshots.begin(index, &self.machine);
+        let term = self.cx.raft.term_at(index)?;
+        self.cx.machine.snapshot_begin();
+        self.cx.long.logged_steps = 0;
+        self.snapshots.begin(index, &self.cx.machine);
         Some((index, term))
     }
 
     /// Whether a snapshot at `index` would be newer than the one on disk, or replace one that was lost.
     pub(crate) fn needs_snapshot(&self, index: u64) -> bool {
-        let mark = self.raft.mark_index();
-        mark < index || (mark == index && index > 0 && !self.raft.has_snapshot())
+        let mark = self.cx.raft.mark_index();
+        mark < index || (mark == index && index > 0 && !self.cx.raft.has_snapshot())
     }
 
     /// Reports that the snapshot on disk is unusable and must be replaced.
     pub(crate) fn snapshot_lost(&mut self) {
-        self.raft.snapshot_lost();
+        self.cx.raft.snapshot_lost();
     }
 
     /// Appends roughly `bytes` bytes of the current snapshot to `out`. Returns `true` when the snapshot is complete.
     pub fn snapshot_next(&mut self, bytes: usize, out: &mut Vec<u8>) -> bool {
         let before = out.len();
-        let is_complete = self.machine.snapshot_next(bytes, out);
+        let is_complete = self.cx.machine.snapshot_next(bytes, out);
         self.snapshots.add_encoded(out.len() - before);
         is_complete
     }
@@ -43,7 +43,7 @@ impl Group {
     /// Aborts the current snapshot.
     pub(crate) fn snapshot_abort(&mut self) {
         self.snapshots.abort();
-        match &mut self.machine {
+        match &mut self.cx.machine {
             Machine::Partition(m) => m.snapshot_abort(),
             Machine::Meta(m) => m.snapshot_abort(),
         }
@@ -59,15 +59,15 @@ impl Group {
         members: Membership,
     ) -> impl std::fmt::Debug + Send + use<> {
         self.snapshots.complete();
-        self.raft.compacted(index, term, members)
+        self.cx.raft.compacted(index, term, members)
     }
 
     /// Drops the applied entries up to `index` without a snapshot. The replica can then neither restart nor seed another.
     pub(crate) fn drop_entries(&mut self, index: u64, term: u64) {
-        let members = self.raft.membership().clone();
-        drop(self.raft.compacted(index, term, members));
-        self.raft.snapshot_lost();
-        self.long.logged_steps = 0;
+        let members = self.cx.raft.membership().clone();
+        drop(self.cx.raft.compacted(index, term, members));
+        self.cx.raft.snapshot_lost();
+        self.cx.long.logged_steps = 0;
     }
 
     /// Whether a follower needs a snapshot and none is on disk or being written. Clears the request.
@@ -75,7 +75,7 @@ impl Group {
     /// A second snapshot would truncate the entries that must follow the first. If the first is not enough, the
     /// follower asks again.
     pub(crate) fn take_snapshot_wanted(&self) -> bool {
-        self.raft.take_snapshot_wanted() && !self.is_writing_snapshot()
+        self.cx.raft.take_snapshot_wanted() && !self.is_writing_snapshot()
     }
 
     /// Whether a snapshot is being written or synced.
@@ -89,6 +89,6 @@ impl Group {
     }
 
     pub(crate) fn next_snapshot(&self) -> NextSnapshot {
-        self.snapshots.next(&self.machine)
+        self.snapshots.next(&self.cx.machine)
     }
 }

@@ -82,7 +82,7 @@ impl Group {
         let wanted = Some(SealStep::Seal(Seal { number, term }));
         if self.sealing.wanted != wanted {
             self.sealing.wanted = wanted;
-            self.sealing.after_batch = self.queue.last_batch();
+            self.sealing.after_batch = self.cx.writes.queue.last_batch();
         }
         self.has_seal_work()
     }
@@ -99,29 +99,23 @@ impl Group {
     /// The seal that this replica has applied.
     #[inline]
     pub fn seal(&self) -> Option<Seal> {
-        self.partition()?.seal()
-    }
-
-    /// Whether this replica has applied a seal.
-    #[inline]
-    pub fn is_sealed(&self) -> bool {
-        self.seal().is_some()
+        self.cx.partition()?.seal()
     }
 
     /// Whether this replica is sealed, or leads and has a seal in flight.
     #[inline]
     pub fn is_sealing(&self) -> bool {
-        self.sealing.proposed_index != 0 || self.is_sealed()
+        self.sealing.proposed_index != 0 || self.cx.is_sealed()
     }
 
     /// The largest factor by which the state can be divided in memory.
     pub fn stripes(&self) -> u16 {
-        self.store().map_or(FACTOR_MAX, |store| store.stripes())
+        self.cx.store().map_or(FACTOR_MAX, |store| store.stripes())
     }
 
     /// See [`PartitionMachine::can_divide`].
     pub(crate) fn can_divide(&self, division: &Division) -> bool {
-        self.partition().is_some_and(|machine| machine.can_divide(division))
+        self.cx.partition().is_some_and(|machine| machine.can_divide(division))
     }
 
     /// Ends a replica that has given up its requests. Returns its [children](PartitionMachine::divide), and what should be
@@ -130,8 +124,8 @@ impl Group {
         mut self,
         division: &Division,
     ) -> (Vec<PartitionMachine>, impl std::fmt::Debug + Send + use<>) {
-        let entries = self.raft.take_entries();
-        match self.machine {
+        let entries = self.cx.raft.take_entries();
+        match self.cx.machine {
             Machine::Partition(machine) if machine.can_divide(division) => {
                 (machine.divide(division), (None, entries))
             }
@@ -148,20 +142,20 @@ impl Group {
         ports: &mut impl Ports,
     ) {
         // A new replica has no remains until it has received the state.
-        let has_state = self.raft.applied_index() >= first_index(self.incarnation);
-        match self.partition().filter(|_| has_state) {
+        let has_state = self.cx.raft.applied_index() >= first_index(self.cx.incarnation);
+        match self.cx.partition().filter(|_| has_state) {
             Some(machine) => {
                 machine.answer_from_remains(splits, request, s, |status| ports.reply(s.origin, status))
             }
-            None => ports.reply(s.origin, Status::NotLeader(self.leader_hint())),
+            None => ports.reply(s.origin, Status::NotLeader(self.cx.leader_hint())),
         }
     }
 
     /// Whether this is a replica of a child that has seen no election yet.
     pub(super) fn is_new_child(&self) -> bool {
-        self.raft.term() == CHILD_TERM
-            && self.raft.last_index() == first_index(self.incarnation)
-            && self.partition().is_some_and(PartitionMachine::has_parent)
+        self.cx.raft.term() == CHILD_TERM
+            && self.cx.raft.last_index() == first_index(self.cx.incarnation)
+            && self.cx.partition().is_some_and(PartitionMachine::has_parent)
     }
 
     /// Whether [`Group::next_seal_entry`] takes the place of the usual proposals.
@@ -174,7 +168,7 @@ impl Group {
     #[cold]
     pub(super) fn has_seal_work(&self) -> bool {
         self.is_seal_step_applied()
-            || self.can_refuse() && !self.queue.is_empty()
+            || self.can_refuse() && !self.cx.writes.queue.is_empty()
             || self.due_seal_step().is_some()
     }
 
@@ -184,20 +178,23 @@ impl Group {
         if self.is_seal_step_applied() {
             self.sealing.proposed_index = 0;
             // No further entry would carry the commit index, and all clients wait for the slowest follower.
-            self.raft.followers().iter().for_each(|follower| self.raft.send_commit(follower.replica));
+            self.cx.raft.followers().iter().for_each(|follower| self.cx.raft.send_commit(follower.replica));
         }
         self.refuse_if_sealed(ports);
         let step = self.due_seal_step()?;
-        if self.is_sealed() {
+        if self.cx.is_sealed() {
             // A new leader may have proposed a limit before it met the seal, and must not take that for applied.
             self.reset_memory_for_new_term(std::iter::empty());
-            self.acceptance = None;
+            self.cx.writes.acceptance = None;
         }
-        let mut batch =
-            Batch { number: self.queue.next_batch(), origins: vec![Origin::None], ..Batch::default() };
+        let mut batch = Batch {
+            number: self.cx.writes.queue.next_batch(),
+            origins: vec![Origin::None],
+            ..Batch::default()
+        };
         let body = &step.encode();
         batch.builder.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
-        self.sealing.proposed_index = self.raft.last_index() + 1;
+        self.sealing.proposed_index = self.cx.raft.last_index() + 1;
         let mut change = Change::default();
         change.add_no_writes();
         Some((batch, change))
@@ -214,49 +211,41 @@ impl Group {
     /// Refuses the writes of the oldest entry in flight, which this leader proposed before it met an earlier leader's seal.
     #[cold]
     pub(super) fn refuse_own_entry(&mut self, data: &[u8], ports: &mut impl Ports) {
-        if let (Some(own), Ok(entry)) = (self.inflight.front_mut(), Entry::decode(data)) {
-            refuse_writes(self.id, entry.ops().flatten(), std::mem::take(&mut own.origins), ports);
+        if let (Some(own), Ok(entry)) = (self.cx.writes.inflight.front_mut(), Entry::decode(data)) {
+            refuse_writes(self.cx.id, entry.ops().flatten(), std::mem::take(&mut own.origins), ports);
         }
     }
 
     #[cold]
     fn refuse_waiters(&mut self, ports: &mut impl Ports) {
-        for Batch { builder, origins, .. } in self.queue.take_all() {
-            refuse_writes(self.id, builder.ops().flatten(), origins, ports);
+        for Batch { builder, origins, .. } in self.cx.writes.queue.take_all() {
+            refuse_writes(self.cx.id, builder.ops().flatten(), origins, ports);
         }
-        self.reads.refuse_sealed(self.id, ports);
+        self.reads.refuse_sealed(self.cx.id, ports);
     }
 
     #[inline]
     fn can_refuse(&self) -> bool {
-        self.is_sealed() && self.inflight.is_empty()
+        self.cx.is_sealed() && self.cx.writes.inflight.is_empty()
     }
 
     fn is_seal_step_applied(&self) -> bool {
-        (1..=self.raft.applied_index()).contains(&self.sealing.proposed_index)
+        (1..=self.cx.raft.applied_index()).contains(&self.sealing.proposed_index)
     }
 
     /// The wanted step, if it can be proposed now and would take effect on the applied state.
     #[cold]
     fn due_seal_step(&self) -> Option<SealStep> {
-        let (step, machine) = (self.sealing.wanted?, self.partition()?);
-        let is_next = match self.is_sealed() {
-            true => self.inflight.is_empty(),
-            false => self.queue.next_batch() > self.sealing.after_batch,
+        let (step, machine) = (self.sealing.wanted?, self.cx.partition()?);
+        let is_next = match self.cx.is_sealed() {
+            true => self.cx.writes.inflight.is_empty(),
+            false => self.cx.writes.queue.next_batch() > self.sealing.after_batch,
         };
-        let can_propose = self.raft.is_leader()
-            && self.raft.is_own_term_applied()
-            && !self.raft.is_transferring()
+        let can_propose = self.cx.raft.is_leader()
+            && self.cx.raft.is_own_term_applied()
+            && !self.cx.raft.is_transferring()
             && self.sealing.proposed_index == 0;
         (is_next && can_propose && machine.is_effective(step)).then_some(step)
-    }
-
-    #[inline]
-    fn partition(&self) -> Option<&PartitionMachine> {
-        match &self.machine {
-            Machine::Partition(machine) => Some(machine),
-            Machine::Meta(_) => None,
-        }
     }
 }
 

@@ -69,30 +69,30 @@ impl ExpiredCounts {
 impl Group {
     /// The group's current status.
     pub fn status(&self) -> GroupStatus {
-        let store = self.store();
+        let store = self.cx.store();
         let limit = store.map(|s| *s.limit()).unwrap_or_default();
         GroupStatus {
-            id: self.id,
-            replica: self.raft.replica(),
-            is_leader: self.raft.is_leader(),
+            id: self.cx.id,
+            replica: self.cx.raft.replica(),
+            is_leader: self.cx.raft.is_leader(),
             leader: self.leader().cloned(),
-            term: self.raft.term(),
-            commit: self.raft.commit_index(),
-            applied: self.raft.applied_index(),
-            last: self.raft.last_index(),
+            term: self.cx.raft.term(),
+            commit: self.cx.raft.commit_index(),
+            applied: self.cx.raft.applied_index(),
+            last: self.cx.raft.last_index(),
             keys: store.map_or(0, |s| s.len() as u64),
             expires: store.map_or(0, |s| s.expires_len() as u64),
             bytes: store.map_or(0, |s| s.logical_bytes()),
             limit: MemoryLimit { quota_bytes: self.share_bytes().unwrap_or(limit.quota_bytes), ..limit },
             evicted_keys: self.memory.evicted_keys,
             followers: self.follower_statuses(),
-            membership: self.raft.membership().clone(),
+            membership: self.cx.raft.membership().clone(),
         }
     }
 
     /// The totals that this replica has counted since its start. The gauges are 0.
     pub fn counters(&self) -> Counters {
-        let Lookups { hits, misses, evicted_misses } = self.lookups();
+        let Lookups { hits, misses, evicted_misses } = self.cx.lookups();
         Counters {
             hits,
             misses,
@@ -100,48 +100,35 @@ impl Group {
             expired_keys: self.expired.keys,
             expired_fields: self.expired.fields,
             evicted_keys: self.memory.evicted_keys,
-            ..self.counters
+            ..self.cx.counters
         }
     }
 
     /// The current gauges of this replica. The totals are 0.
     pub(crate) fn gauges(&self) -> Counters {
         Counters {
-            replica_bytes: self.store().map_or(0, Store::logical_bytes),
-            queued_bytes: self.queue.bytes() as u64,
-            inflight_entries: self.inflight.len() as u64,
+            replica_bytes: self.cx.store().map_or(0, Store::logical_bytes),
+            queued_bytes: self.cx.writes.queue.bytes() as u64,
+            inflight_entries: self.cx.writes.inflight.len() as u64,
             waiting_reads: self.reads.waiting_len() as u64,
             ..self.transaction_gauges()
         }
     }
 
-    #[inline]
-    pub(crate) fn lookups(&self) -> Lookups {
-        self.store().map(Store::lookups).unwrap_or_default()
-    }
-
-    /// Resets the hit and miss counters to `before`, for lookups whose replies no client receives from this replica.
-    #[inline]
-    pub(super) fn restore_lookups(&self, before: Lookups) {
-        if let Some(store) = self.store() {
-            store.set_lookups(before);
-        }
-    }
-
     fn follower_statuses(&self) -> Vec<FollowerStatus> {
-        if !self.raft.is_leader() {
+        if !self.cx.raft.is_leader() {
             return Vec::new();
         }
-        let last = self.raft.last_index();
+        let last = self.cx.raft.last_index();
         // After a split or a recovery, the log starts at a huge index, below which there are no entries to count.
-        let first = first_index(self.incarnation);
+        let first = first_index(self.cx.incarnation);
         let status = |f: &Follower| {
             Some(FollowerStatus {
-                node: self.node_of(f.replica)?.clone(),
+                node: self.cx.node_of(f.replica)?.clone(),
                 behind: last.saturating_sub(f.match_index.max(first)),
-                in_sync: self.could_lead(f),
+                in_sync: self.cx.could_lead(f),
             })
         };
-        self.raft.followers().iter().filter_map(status).collect()
+        self.cx.raft.followers().iter().filter_map(status).collect()
     }
 }

@@ -8,11 +8,9 @@
 //! has expired by the log time, and then logs a [`TimeReturn`](OpKind::TimeReturn). No reply shows anything as expired that
 //! has not expired by the log time, so nothing comes back.
 
-use super::expiry::{Deletions, Expiry};
-use super::memory::Change;
-use super::{Group, Machine};
-use crate::clock::{ClusterTime, Now, Trust};
-use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
+use super::machine::PartitionMachine;
+use super::{Context, Machine};
+use crate::clock::{Now, Trust};
 use ringfort_wire::frame::clock::AHEAD_MS_MAX;
 
 /// The lower bound on the partition's time that follows from the entries seen so far.
@@ -45,20 +43,7 @@ fn slow_ms(now: Now) -> i64 {
     (now.boot_us.wrapping_mul(59) >> 16).cast_signed()
 }
 
-impl Group {
-    /// Sets the cluster's time. A replica that has waited for it may lead from now on.
-    pub(crate) fn set_cluster_time(&mut self, time: ClusterTime, now_us: u64) {
-        let has_waited = !self.knows_time();
-        self.cluster_time = time;
-        if self.may_lead(now_us) {
-            self.raft.allow_leading(true);
-            // A sole voter has no rival to wait for.
-            if has_waited && self.raft.is_singleton() {
-                self.raft.campaign();
-            }
-        }
-    }
-
+impl Context {
     /// Whether the node knows the time well enough for this replica to lead. One that needs no other node to be elected must
     /// in the end trust its own clock.
     pub(super) fn knows_time(&self) -> bool {
@@ -68,16 +53,13 @@ impl Group {
 
     /// The time of the last applied entry, in ms since 1970; 0 for the meta group.
     #[inline]
-    pub fn log_time_ms(&self) -> u64 {
-        match &self.machine {
-            Machine::Partition(machine) => machine.log_time_ms(),
-            Machine::Meta(_) => 0,
-        }
+    pub(super) fn log_time_ms(&self) -> u64 {
+        self.partition().map_or(0, PartitionMachine::log_time_ms)
     }
 
     /// The partition's time in ms since 1970.
     #[inline]
-    pub fn time_ms(&self, now: Now) -> u64 {
+    pub(super) fn time_ms(&self, now: Now) -> u64 {
         self.floor.max(self.cluster_time.ms(now), now).max(self.log_time_ms())
     }
 
@@ -86,8 +68,8 @@ impl Group {
     pub(super) fn follow_time(&mut self, now: Now) {
         if !self.is_time_ahead(now) {
             self.floor.raise(self.log_time_ms(), now);
-        } else if self.raft.is_leader() && self.queue.is_empty() {
-            self.queue.start_batch();
+        } else if self.raft.is_leader() && self.writes.queue.is_empty() {
+            self.writes.queue.start_batch();
         }
     }
 
@@ -109,33 +91,6 @@ impl Group {
         self.time_ms(now) > self.cluster_time.ms(now) + AHEAD_MS_MAX
             && matches!(self.machine, Machine::Partition(_))
             && (self.cluster_time.trust == Trust::Agreed || !self.raft.is_own_term_applied())
-    }
-
-    /// Chooses the next entry of a partition whose time is ahead: deletions, the return, or nothing yet. Returns `None` if
-    /// the log time needs no return.
-    #[cold]
-    pub(super) fn prepare_return(&mut self, now: Now, change: &mut Change) -> Option<Deletions> {
-        let log_time_ms = self.log_time_ms();
-        let may_have_expired =
-            |group: &Self| group.store().is_some_and(|it| it.may_have_expired(log_time_ms));
-        let mut builder = EntryBuilder::default();
-        if self.raft.is_own_term_applied() && may_have_expired(self) {
-            self.request_expiry_search();
-            builder = self.search(log_time_ms, change);
-        } else {
-            self.expiry = Expiry::default();
-        }
-        // An entry in flight could still raise the log time, or create a key that has expired by then.
-        let is_settled = self.raft.is_own_term_applied() && self.inflight.is_empty() && !self.is_busy();
-        if is_settled && builder.is_empty() && !may_have_expired(self) {
-            self.floor = Floor::NONE;
-            if !self.is_time_ahead(now) {
-                return None;
-            }
-            let op = Op { kind: OpKind::TimeReturn, database: 0, session: 0, seq: 0, acked: 0, body: &[] };
-            builder.push(&op);
-        }
-        Some(self.hold_writes_behind(builder))
     }
 
     /// Whether the read that has just been executed at `read_ms` treats something as expired that only a later entry

@@ -98,33 +98,34 @@ impl Group {
     /// Notes that the replica runs in the turn that started at `now`, and that the queued writes were there by then.
     #[inline]
     pub(crate) fn time_turn(&mut self, now: Now) {
-        self.times.turn_us = now.boot_us;
-        let queued = &mut self.times.queued;
-        if !self.queue.is_empty() && queued.back().is_none_or(|(newest, _)| *newest < self.queue.last_batch())
+        self.cx.times.turn_us = now.boot_us;
+        let queued = &mut self.cx.times.queued;
+        if !self.cx.writes.queue.is_empty()
+            && queued.back().is_none_or(|(newest, _)| *newest < self.cx.writes.queue.last_batch())
         {
-            queued.push_back((self.queue.last_batch(), now.boot_us));
+            queued.push_back((self.cx.writes.queue.last_batch(), now.boot_us));
         }
     }
 
     /// Notes that the committed entry at `index` waits for a long one.
     #[cold]
     pub(super) fn time_held_entry(&mut self, index: u64) {
-        if let Some(own) = self.inflight.iter_mut().find(|own| own.index == index) {
-            own.times.held_us = Some(self.times.turn_us);
+        if let Some(own) = self.cx.writes.inflight.iter_mut().find(|own| own.index == index) {
+            own.times.held_us = Some(self.cx.times.turn_us);
         }
     }
 
     /// Passes the times of the writes and reads that were answered in the turn that ends at `now` to `report`.
     #[inline]
     pub(crate) fn take_timings(&mut self, now: Now, mut report: impl FnMut(Timing)) {
-        let Some(partition) = self.id.partition() else { return };
+        let Some(partition) = self.cx.id.partition() else { return };
         let timing = |subject, Answered { queue_us, commit_us, started_us }| {
             Timing::new(subject, [queue_us, commit_us, now.boot_us.saturating_sub(started_us)])
         };
-        if let Some(write) = self.times.write.take() {
+        if let Some(write) = self.cx.times.write.take() {
             report(timing(Subject::Writes(partition), write));
         }
-        if let Some(read) = self.times.read.take() {
+        if let Some(read) = self.cx.times.read.take() {
             report(timing(Subject::Reads(partition), read));
         }
     }

@@ -9,6 +9,7 @@ pub(super) mod stats;
 mod tries;
 
 use super::backup::CommitPause;
+use super::long::RunningTry;
 use super::machine::Answers;
 use super::machine::distributed::OpId;
 use super::raft::TICK_MS;
@@ -83,7 +84,7 @@ impl Group {
     /// Whether the partition has holds or decisions, or this replica owes an answer because of a transaction.
     #[inline]
     pub fn has_transactions(&self) -> bool {
-        matches!(&self.machine, Machine::Partition(machine) if machine.has_transactions())
+        matches!(&self.cx.machine, Machine::Partition(machine) if machine.has_transactions())
             || !self.transactions.waiting.is_empty()
             || self.has_waiting_tries()
             || self.transactions.pause.is_some()
@@ -103,14 +104,14 @@ impl Group {
         self.age_commit_pause(ticks, ports);
         self.age_announced(ticks, ports);
         let state = &mut self.transactions;
-        if self.raft.is_leader() || state.waiting.is_empty() {
+        if self.cx.raft.is_leader() || state.waiting.is_empty() {
             state.following_ticks = 0;
             return;
         }
         // A proxy asks the next leader. A client of the node's own port cannot, and would only learn that the outcome is
         // unknown. So it waits for this replica to apply its write, unless the replica seems to be cut off.
-        if std::mem::replace(&mut state.following_index, self.raft.applied_index())
-            != self.raft.applied_index()
+        if std::mem::replace(&mut state.following_index, self.cx.raft.applied_index())
+            != self.cx.raft.applied_index()
         {
             state.following_ticks = 0;
         }
@@ -122,8 +123,8 @@ impl Group {
     }
 
     /// Answers all that waits because of a transaction, since the state is about to be replaced or dropped.
-    pub(super) fn give_up_transactions(&mut self, ports: &mut impl Ports) {
-        self.give_up_tries(ports);
+    pub(super) fn give_up_transactions(&mut self, running: Option<RunningTry>, ports: &mut impl Ports) {
+        self.give_up_tries(running, ports);
         self.give_up_announced(ports);
         self.transactions.pause.take().into_iter().for_each(|pause| pause.give_up(ports));
         for origin in std::mem::take(&mut self.transactions.waiting).into_values() {

@@ -7,21 +7,23 @@
 //! At most [`INFLIGHT_MAX`](super::INFLIGHT_MAX) entries are in flight, or more small ones to distant followers and under
 //! [`acknowledge leader`](super::acceptance). The queue is bounded in bytes, and a write that does not fit is answered `Busy`.
 
+use super::acceptance::Acceptance;
 use super::expiry::{Deletions, push_expire};
 use super::machine::Answers as _;
-use super::memory::Change;
+use super::memory::{Change, entry_bounds};
 use super::reads::BYTES_PER_STEP;
 use super::status::ExpiredCounts;
 use super::timing::EntryTimes;
 use super::transactions::Recipients;
 use super::transactions::overtaking::ends_hold;
-use super::write_queue::Batch;
+use super::write_queue::{Batch, WriteQueue};
 use super::{ApplyCause, ApplyError, Group, Machine, Origin, Ports, Submission, raft};
 use crate::clock::Now;
 use crate::log::LogEntry;
 use ringfort_store::ExpiredKey;
-use ringfort_wire::entry::{Entry, EntryBuilder, Op, OpKind};
+use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::request::{CommandBody, Status};
+use std::collections::VecDeque;
 
 /// How many times the usual number of entries may be in flight, if they are small.
 const INFLIGHT_FACTOR: usize = 64;
@@ -29,6 +31,18 @@ const INFLIGHT_FACTOR: usize = 64;
 const LARGE_PROPOSAL_BYTES: usize = 64 << 10;
 /// Size from which an entry's bytes count as work when it is applied. Storing a value takes few steps, whatever its size.
 const LARGE_ENTRY_BYTES: usize = 256 << 10;
+
+/// The writes that a leader has not answered or applied yet.
+#[derive(Debug, Default)]
+pub(super) struct Writes {
+    pub(super) queue: WriteQueue,
+    /// The entries that are proposed and not yet applied, oldest first.
+    pub(super) inflight: VecDeque<Inflight>,
+    /// `None` unless this leader gets writes under `acknowledge leader`.
+    pub(super) acceptance: Option<Box<Acceptance>>,
+    /// The error for a `Try` that has writes, while the node accepts none.
+    pub(super) refusal: Option<&'static [u8]>,
+}
 
 /// What a leader remembers of an entry that it has proposed.
 #[derive(Debug)]
@@ -42,11 +56,33 @@ pub(super) struct Inflight {
     pub(super) change: Change,
 }
 
+impl Writes {
+    /// Whether `batch` and all earlier batches are applied, or were lost with the leadership.
+    ///
+    /// Reads wait for batch numbers because a batch's log index is unknown until it is proposed: membership changes and
+    /// empty entries may come first.
+    #[inline]
+    pub(super) fn is_batch_done(&self, batch: u64) -> bool {
+        let queued = self.queue.front().map(|b| b.number);
+        self.inflight.front().map(|i| i.batch).or(queued).is_none_or(|oldest| batch < oldest)
+    }
+
+    pub(super) fn growth_in_flight(&self) -> u64 {
+        self.inflight.iter().map(|entry| entry.change.estimated_growth()).fold(0, u64::saturating_add)
+    }
+
+    /// Whether the node accepts no writes.
+    #[inline]
+    pub(super) fn are_refused(&self) -> bool {
+        self.refusal.is_some()
+    }
+}
+
 impl Group {
     /// Queues a write; see [`OpKind`]. It is answered once it is applied, or when it is refused or lost.
     pub(crate) fn write(&mut self, kind: OpKind, s: Submission<'_>, ports: &mut impl Ports) {
-        if !self.raft.is_leader() {
-            ports.reply(s.origin, Status::NotLeader(self.leader_hint()));
+        if !self.cx.raft.is_leader() {
+            ports.reply(s.origin, Status::NotLeader(self.cx.leader_hint()));
             return;
         }
         // The steps that end a hold must not be turned away because of writes that may be waiting for that hold.
@@ -60,21 +96,25 @@ impl Group {
         }
         // An empty queue accepts a write of any size; otherwise an oversized one could never succeed. Those steps do not
         // count here, because each refusal makes attempts release their holds, just ahead of the write's next copy.
-        let has_only_steps =
-            self.queue.bytes() == 0 || self.queue.bytes() == self.transactions.queued_step_bytes;
-        if self.queue.bytes() + s.body.len() > self.limits.queue_bytes
-            && if ends_hold { self.queue.bytes() > 2 * self.limits.queue_bytes } else { !has_only_steps }
+        let has_only_steps = self.cx.writes.queue.bytes() == 0
+            || self.cx.writes.queue.bytes() == self.transactions.queued_step_bytes;
+        if self.cx.writes.queue.bytes() + s.body.len() > self.cx.limits.queue_bytes
+            && if ends_hold {
+                self.cx.writes.queue.bytes() > 2 * self.cx.limits.queue_bytes
+            } else {
+                !has_only_steps
+            }
         {
             ports.reply(s.origin, Status::Busy);
             return;
         }
-        self.counters.writes += 1;
-        self.push(
+        self.cx.counters.writes += 1;
+        self.cx.push(
             s.origin,
             &Op { kind, database: 0, session: s.session, seq: s.seq, acked: s.acked, body: s.body },
         );
         self.transactions.queued_step_bytes =
-            if ends_hold && has_only_steps { self.queue.bytes() } else { 0 };
+            if ends_hold && has_only_steps { self.cx.writes.queue.bytes() } else { 0 };
         if ends_hold {
             self.note_overtaking_step();
         } else if CommandBody::is_acceptable(s.body) {
@@ -84,7 +124,9 @@ impl Group {
 
     /// The number that the writes of `entry` had in the queue, if this replica has proposed and not yet applied them.
     pub fn batch_of(&self, entry: &LogEntry) -> Option<u64> {
-        self.inflight
+        self.cx
+            .writes
+            .inflight
             .iter()
             .find(|own| (own.index, own.term) == (entry.index, entry.term))
             .map(|own| own.batch)
@@ -93,8 +135,8 @@ impl Group {
     /// Whether [`Group::write_with`] may be called.
     #[inline]
     pub(crate) fn takes_writes(&self) -> bool {
-        self.raft.is_leader()
-            && self.queue.bytes() < self.limits.queue_bytes / 2
+        self.cx.raft.is_leader()
+            && self.cx.writes.queue.bytes() < self.cx.limits.queue_bytes / 2
             && !self.scripts.is_overdue
             && !self.is_sealing()
     }
@@ -108,31 +150,18 @@ impl Group {
         encode: impl FnOnce(&mut Vec<u8>),
     ) {
         let op = Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &[] };
-        self.push_with(origin, body_bytes, |builder| builder.push_with(&op, body_bytes, encode));
-    }
-
-    pub(super) fn push(&mut self, origin: Origin, op: &Op<'_>) {
-        self.push_with(origin, op.body.len(), |builder| builder.push(op));
+        self.cx.push_with(origin, body_bytes, |builder| builder.push_with(&op, body_bytes, encode));
     }
 
     #[inline]
-    fn push_with(&mut self, origin: Origin, body_bytes: usize, push: impl FnOnce(&mut EntryBuilder)) {
-        self.queue.push_with(self.entry_bounds(), origin, body_bytes, push);
-    }
-
-    /// Whether `batch` and all earlier batches are applied, or were lost with the leadership.
-    ///
-    /// Reads wait for batch numbers because a batch's log index is unknown until it is proposed: membership changes and
-    /// empty entries may come first.
     pub(crate) fn is_batch_done(&self, batch: u64) -> bool {
-        let queued = self.queue.front().map(|b| b.number);
-        self.inflight.front().map(|i| i.batch).or(queued).is_none_or(|oldest| batch < oldest)
+        self.cx.writes.is_batch_done(batch)
     }
 
     /// Queues deletions of expired keys. Each is conditional, so that a write which changes the expiry first wins.
     pub(super) fn queue_deletions(&mut self, due: Vec<ExpiredKey>) {
         for key in &due {
-            self.push_with(Origin::None, size_of::<u64>() + key.key.len(), |builder| {
+            self.cx.push_with(Origin::None, size_of::<u64>() + key.key.len(), |builder| {
                 push_expire(builder, key)
             });
         }
@@ -143,31 +172,31 @@ impl Group {
         if self.is_seal_next() {
             return self.has_seal_work();
         }
-        (!self.queue.is_empty()
+        (!self.cx.writes.queue.is_empty()
             && (!self.are_writes_held() && !self.memory.admission.is_held
                 || self.may_have_overtaking_steps())
             || self.has_expiry_search_to_do()
             || self.has_keys_to_examine())
-            && (self.inflight.len() < self.limits.inflight_entries || self.has_room_for_small_entry())
-            && self.memory.await_index <= self.raft.applied_index()
-            && self.raft.is_leader()
-            && !self.raft.is_transferring()
+            && (self.cx.writes.inflight.len() < self.cx.limits.inflight_entries
+                || self.has_room_for_small_entry())
+            && self.memory.await_index <= self.cx.raft.applied_index()
+            && self.cx.raft.is_leader()
+            && !self.cx.raft.is_transferring()
     }
 
     /// Whether the queued writes may be proposed although the usual number of entries is in flight. Otherwise they would
     /// wait for a second long round trip, or for a first one that their clients need not wait for. All entries together
     /// stay within the bytes of the usual number, on which the memory budget relies.
     fn has_room_for_small_entry(&self) -> bool {
-        let usual = self.limits.inflight_entries;
+        let usual = self.cx.limits.inflight_entries;
         // Behind a long command, a write that is not yet in the log can still be refused.
-        let is_distant = self.times.are_commits_slow() && !self.queue.is_empty() && !self.holds_entries();
-        (is_distant || self.has_queued_acceptable_write())
-            && self.inflight.len() < INFLIGHT_FACTOR * usual
-            && self.growth_in_flight() < (usual as u64).saturating_sub(1) * self.usual_entry_growth()
-    }
-
-    pub(super) fn growth_in_flight(&self) -> u64 {
-        self.inflight.iter().map(|entry| entry.change.estimated_growth()).fold(0, u64::saturating_add)
+        let is_distant = self.cx.times.are_commits_slow()
+            && !self.cx.writes.queue.is_empty()
+            && !self.cx.long.holds_entries();
+        (is_distant || self.cx.writes.has_queued_acceptable_write())
+            && self.cx.writes.inflight.len() < INFLIGHT_FACTOR * usual
+            && self.cx.writes.growth_in_flight()
+                < (usual as u64).saturating_sub(1) * self.usual_entry_growth()
     }
 
     /// Like [`Group::propose`], unless `admits` refuses the bytes of the queued writes.
@@ -180,7 +209,7 @@ impl Group {
     ) {
         // A membership change that this turn applies needs the time in any case, to end the lease.
         self.now_us = now.boot_us;
-        let bytes = self.queue.bytes();
+        let bytes = self.cx.writes.queue.bytes();
         if bytes < LARGE_PROPOSAL_BYTES || !self.has_proposable() || admits(bytes) {
             self.propose(now, ports);
         }
@@ -190,12 +219,12 @@ impl Group {
     pub(crate) fn propose(&mut self, now: Now, ports: &mut impl Ports) {
         self.now_us = now.boot_us;
         // The partition may have restarted elsewhere, and would never see a write that is acknowledged here.
-        if !self.lease.covers_node(now.boot_us) {
-            self.raft.allow_leading(false);
+        if !self.cx.lease.covers_node(now.boot_us) {
+            self.cx.raft.allow_leading(false);
         }
         // The clock may have jumped since the last tick, and the next incarnation's tokens must exceed all of this one.
         if self.is_past_time_limit(now) {
-            self.raft.allow_leading(false);
+            self.cx.raft.allow_leading(false);
         }
         self.check_role(ports);
         while self.has_proposable() {
@@ -209,23 +238,23 @@ impl Group {
                 next
             };
             // The leader puts the time and a random seed into the entry, so that applying it is deterministic.
-            let log_time = self.stamp(now);
+            let log_time = self.cx.stamp(now);
             self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(now.wall_ms | 1);
             // This node's map may lag behind the log, and the level must never go back.
-            let level = self.replicas.level.max(self.machine.level());
+            let level = self.cx.replicas.level.max(self.cx.machine.level());
             let data = batch.builder.finish(level, log_time, self.seed);
-            self.queue.reuse_builder(batch.builder);
+            self.cx.writes.queue.reuse_builder(batch.builder);
             let is_measured = change.is_measured;
-            let copy = self.acceptance.is_some().then(|| data.clone());
-            let is_fast = self.raft.can_propose_fast();
-            match if is_fast { Ok(self.raft.propose_fast(data)) } else { self.raft.propose(data) } {
+            let copy = self.cx.writes.acceptance.is_some().then(|| data.clone());
+            let is_fast = self.cx.raft.can_propose_fast();
+            match if is_fast { Ok(self.cx.raft.propose_fast(data)) } else { self.cx.raft.propose(data) } {
                 Ok(index) => {
-                    self.inflight.push_back(Inflight {
+                    self.cx.writes.inflight.push_back(Inflight {
                         batch: batch.number,
                         index,
-                        term: self.raft.term(),
+                        term: self.cx.raft.term(),
                         proposed_us: now.boot_us,
-                        times: self.times.propose(batch.number, now.boot_us),
+                        times: self.cx.times.propose(batch.number, now.boot_us),
                         origins: batch.origins,
                         change,
                     });
@@ -256,7 +285,7 @@ impl Group {
     /// must wait, the deletions go alone. Returns `None` if there is nothing to propose now.
     #[inline]
     fn next_entry(&mut self, now: Now) -> Option<(Batch, Change)> {
-        self.queue.limit_front(self.entry_bounds());
+        self.cx.writes.queue.limit_front(entry_bounds(&self.cx));
         let mut change = Change::default();
         let deletions = self.prepare_expiry(now, &mut change);
         // Expired keys go first, so this partition evicts nothing while it has any.
@@ -277,7 +306,7 @@ impl Group {
         }
         let writes = writes.unwrap_or_else(|| {
             change.add_no_writes();
-            Batch { number: self.queue.next_batch(), ..Batch::default() }
+            Batch { number: self.cx.writes.queue.next_batch(), ..Batch::default() }
         });
         // Replies are matched to origins by position, so each deletion needs a placeholder.
         let origins = std::iter::repeat_n(Origin::None, builder.len()).chain(writes.origins).collect();
@@ -289,14 +318,14 @@ impl Group {
     /// operations already in the entry. Returns `None` if no writes are queued, or they must wait.
     #[inline]
     fn take_writes(&mut self, deletions: usize, change: &mut Change) -> Option<Batch> {
-        let has_credit = self.memory.admission.spend_credit(self.queue.front()?);
-        if !has_credit && self.awaits_large_writes(self.queue.front()?) {
+        let has_credit = self.memory.admission.spend_credit(self.cx.writes.queue.front()?);
+        if !has_credit && self.awaits_large_writes(self.cx.writes.queue.front()?) {
             // Any deletions go alone as the next entry. Wait for that entry too, because no new expiry search starts
             // while it is in flight.
-            self.memory.await_index = self.raft.last_index() + u64::from(deletions != 0);
+            self.memory.await_index = self.cx.raft.last_index() + u64::from(deletions != 0);
             return None;
         }
-        let batch = self.queue.pop_front()?;
+        let batch = self.cx.writes.queue.pop_front()?;
         let bytes = batch.builder.bytes_len();
         match if has_credit { Ok(batch) } else { self.make_room(batch, change) } {
             Ok(batch) => {
@@ -304,7 +333,7 @@ impl Group {
                 Some(batch)
             }
             Err(batch) => {
-                self.queue.put_back(0, batch);
+                self.cx.writes.queue.put_back(0, batch);
                 None
             }
         }
@@ -312,21 +341,21 @@ impl Group {
 
     /// Whether entries are proposed and not yet applied.
     pub(crate) fn has_inflight(&self) -> bool {
-        !self.inflight.is_empty()
+        !self.cx.writes.inflight.is_empty()
     }
 
     /// Applies committed entries in order. Those that do not finish in this turn are held for later turns.
     pub(super) fn apply(&mut self, entries: &[LogEntry], ports: &mut impl Ports) -> Result<(), ApplyError> {
         let mut applied = None;
-        self.long.turns.begin();
+        self.cx.long.turns.begin();
         for entry in entries {
             // Once one entry is held, all later ones must queue behind it.
-            match !self.holds_entries() && self.apply_entry(entry, ports)? {
+            match !self.cx.long.holds_entries() && self.apply_entry(entry, ports)? {
                 true => applied = Some(entry.index),
                 false => self.hold_entry(entry),
             }
         }
-        applied.into_iter().for_each(|index| self.raft.applied(index));
+        applied.into_iter().for_each(|index| self.cx.raft.applied(index));
         Ok(())
     }
 
@@ -338,33 +367,42 @@ impl Group {
     ) -> Result<bool, ApplyError> {
         // Fail the proposals that this entry has passed or, if it comes from another term, overwritten.
         self.lose_inflight(entry.index, ports);
-        let is_own =
-            self.inflight.front().is_some_and(|own| (own.index, own.term) == (entry.index, entry.term));
+        let is_own = self
+            .cx
+            .writes
+            .inflight
+            .front()
+            .is_some_and(|own| (own.index, own.term) == (entry.index, entry.term));
         if !is_own {
             self.lose_inflight(entry.index + 1, ports);
         }
         if entry.kind != raft::ENTRY_NORMAL {
             return self.apply_change(entry).map(|()| true);
         }
-        let (lookups, expired_before) = (self.lookups(), ExpiredCounts::of(self.store()));
+        let (lookups, expired_before) = (self.cx.lookups(), ExpiredCounts::of(self.cx.store()));
         if !is_own && !entry.data.is_empty() {
             // The proposer's time may be behind this replica's extrapolated time, which would expire keys early here.
-            self.floor = super::time::Floor::NONE;
+            self.cx.floor = super::time::Floor::NONE;
         }
-        if is_own && let Some(own) = self.inflight.front_mut() {
-            own.times.started_us.get_or_insert(self.times.turn_us);
+        if is_own && let Some(own) = self.cx.writes.inflight.front_mut() {
+            own.times.started_us.get_or_insert(self.cx.times.turn_us);
         }
-        if is_own && self.is_sealed() {
+        if is_own && self.cx.is_sealed() {
             self.refuse_own_entry(&entry.data, ports);
         }
         // Only the proposer has clients to answer.
-        let origins =
-            self.inflight.front_mut().filter(|_| is_own).map_or(&mut [][..], |own| &mut own.origins);
-        if ports.has_congested_links() || !self.long.turns.congested.is_empty() {
-            super::backpressure::find_congested(&mut self.long.turns, origins, ports);
+        let origins = self
+            .cx
+            .writes
+            .inflight
+            .front_mut()
+            .filter(|_| is_own)
+            .map_or(&mut [][..], |own| &mut own.origins);
+        if ports.has_congested_links() || !self.cx.long.turns.congested.is_empty() {
+            super::backpressure::find_congested(&mut self.cx.long.turns, origins, ports);
         }
         let mut recipients = Recipients { origins, waiting: &mut self.transactions.waiting, ports };
-        let (id, known) = (self.id, self.limits.feature_level);
+        let (id, known) = (self.cx.id, self.cx.limits.feature_level);
         let cannot = |cause| ApplyError::new(id, entry.index, cause);
         let check_level = |needed: u16| match needed <= known {
             true => Ok(()),
@@ -373,10 +411,10 @@ impl Group {
         // Stop rather than apply an entry that this version might interpret differently from the other replicas.
         check_level(Entry::level_of(&entry.data))?;
         Entry::check_draft(&entry.data).map_err(|other| cannot(ApplyCause::OtherDraft(other)))?;
-        let (evicted_before, spent_before) = (self.machine.evicted_keys(), self.long.turns.spent);
-        match &mut self.machine {
+        let (evicted_before, spent_before) = (self.cx.machine.evicted_keys(), self.cx.long.turns.spent);
+        match &mut self.cx.machine {
             Machine::Partition(m) => super::skip::applying(id, entry.index, || {
-                m.apply_entry(&mut self.long.turns, entry.index, &entry.data, &mut recipients)
+                m.apply_entry(&mut self.cx.long.turns, entry.index, &entry.data, &mut recipients)
             })
             .map_err(ApplyCause::Skippable),
             Machine::Meta(m) => m
@@ -384,45 +422,46 @@ impl Group {
                 .map_err(ApplyCause::Malformed),
         }
         .map_err(cannot)?;
-        self.long.count_work(self.long.turns.spent - spent_before, entry.data.len());
+        self.cx.long.count_work(self.cx.long.turns.spent - spent_before, entry.data.len());
         // Check again: an operation in the entry can raise the meta group's level.
-        check_level(self.machine.level())?;
+        check_level(self.cx.machine.level())?;
         self.remember_map(entry.index);
-        let commits = if let Machine::Partition(m) = &mut self.machine { m.take_new_commits() } else { 0 };
+        let commits = if let Machine::Partition(m) = &mut self.cx.machine { m.take_new_commits() } else { 0 };
         // Only the proposer counts commits, evictions, expiries and lookups, so that each is counted once per cluster.
         if is_own {
-            self.counters.transaction_commits += commits;
-            self.memory.evicted_keys += self.machine.evicted_keys() - evicted_before;
-            self.expired.add_change(expired_before, ExpiredCounts::of(self.store()));
+            self.cx.counters.transaction_commits += commits;
+            self.memory.evicted_keys += self.cx.machine.evicted_keys() - evicted_before;
+            self.expired.add_change(expired_before, ExpiredCounts::of(self.cx.store()));
         } else {
-            self.restore_lookups(lookups);
+            self.cx.restore_lookups(lookups);
         }
         if is_own
-            && !self.is_busy()
-            && let Some(own) = self.inflight.pop_front()
+            && !self.cx.long.is_busy()
+            && let Some(own) = self.cx.writes.inflight.pop_front()
         {
             if own.term == self.led_term {
                 // The commit proves that a quorum followed this leader after the entry was proposed.
-                self.lease.confirm(own.term, own.proposed_us);
+                self.cx.lease.confirm(own.term, own.proposed_us);
             }
-            self.times.answer_entry(&own);
+            self.cx.times.answer_entry(&own);
             self.memory.forget(&own.change);
             if own.change.is_measured {
                 self.measured_entry_applied(&own.change);
             }
-            self.queue.reuse_origins(own.origins);
+            self.cx.writes.queue.reuse_origins(own.origins);
         }
-        if LARGE_ENTRY_BYTES <= entry.data.len() && !self.is_busy() {
-            self.long.turns.spent = self.long.turns.spent.saturating_add(entry.data.len() / BYTES_PER_STEP);
+        if LARGE_ENTRY_BYTES <= entry.data.len() && !self.cx.long.is_busy() {
+            self.cx.long.turns.spent =
+                self.cx.long.turns.spent.saturating_add(entry.data.len() / BYTES_PER_STEP);
         }
-        Ok(!self.is_busy())
+        Ok(!self.cx.long.is_busy())
     }
 
     /// Gives up on the proposals with an index below `end`, and answers their writes with `Retry`.
     #[inline]
     pub(super) fn lose_inflight(&mut self, end: u64, ports: &mut impl Ports) {
-        while self.inflight.front().is_some_and(|front| front.index < end)
-            && let Some(lost) = self.inflight.pop_front()
+        while self.cx.writes.inflight.front().is_some_and(|front| front.index < end)
+            && let Some(lost) = self.cx.writes.inflight.pop_front()
         {
             self.memory.forget(&lost.change);
             for origin in lost.origins {

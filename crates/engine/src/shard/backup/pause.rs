@@ -47,7 +47,7 @@ impl CommitPause {
 impl Group {
     /// Starts a pause, if this replica leads. A pause that is running does not get longer.
     pub(crate) fn pause_commits(&mut self) {
-        if self.raft.is_leader() {
+        if self.cx.raft.is_leader() {
             self.transactions.pause.get_or_insert_default();
         }
     }
@@ -64,7 +64,7 @@ impl Group {
     pub(in crate::shard) fn age_commit_pause(&mut self, ticks: u64, ports: &mut impl Ports) {
         let Some(pause) = &mut self.transactions.pause else { return };
         pause.ticks += ticks;
-        if pause.ticks > PAUSE_TICKS || !self.raft.is_leader() {
+        if pause.ticks > PAUSE_TICKS || !self.cx.raft.is_leader() {
             self.resume_commits(ports);
         }
     }

@@ -98,7 +98,7 @@ impl Group {
         let policy = settings.limit.policy;
         self.memory.shortage.follow_victims(self.has_no_victims(policy) || self.has_queues());
         let has_given_up = room < 0 && self.memory.shortage.has_lasted(policy);
-        if self.inflight.is_empty() {
+        if self.cx.writes.inflight.is_empty() {
             self.memory.admission.applied_bytes = self.settled_bytes();
         }
         (self.memory.admission.credit, change.is_measured) = (0, true);
@@ -128,12 +128,12 @@ impl Group {
             change.windowed_bytes = fitting.growth;
         }
         if let Some(rest) = batch.split_off((usize::MAX, fitting.ops)) {
-            self.queue.put_back(0, rest);
-        } else if self.queue.is_empty() {
+            self.cx.writes.queue.put_back(0, rest);
+        } else if self.cx.writes.queue.is_empty() {
             self.stop_holding();
         }
         if let Some(first) = batch.builder.ops().flatten().next() {
-            self.long.turns.deferred.remove(first.body);
+            self.cx.long.turns.deferred.remove(first.body);
         }
         // Other partitions must not evict or refuse for bytes that may never be stored.
         let unannounced = fitting.loose_growth.saturating_sub(room.max(0).cast_unsigned() / 2);
@@ -153,13 +153,14 @@ impl Group {
 
     /// Whether `policy` lets no key of the partition be evicted.
     fn has_no_victims(&self, policy: Policy) -> bool {
-        !policy.evicts() || policy.is_volatile() && self.store().is_none_or(|store| store.expires_len() == 0)
+        !policy.evicts()
+            || policy.is_volatile() && self.cx.store().is_none_or(|store| store.expires_len() == 0)
     }
 
     /// The quota that makes `apply` refuse writes for which no room has come. `None` if eviction will get all that those
     /// writes store.
     fn refusing_quota(&self, policy: Policy, capacity: Capacity) -> Option<u64> {
-        let Machine::Partition(machine) = &self.machine else { return None };
+        let Machine::Partition(machine) = &self.cx.machine else { return None };
         if self.has_no_victims(policy) {
             // `apply` compares the quota with the stored bytes, which do not include what holds have claimed.
             return Some((capacity.bytes - machine.queues().growth().cast_signed()).max(1).cast_unsigned());
@@ -171,7 +172,7 @@ impl Group {
     }
 
     fn has_queues(&self) -> bool {
-        matches!(&self.machine, Machine::Partition(machine) if !machine.queues().is_empty())
+        matches!(&self.cx.machine, Machine::Partition(machine) if !machine.queues().is_empty())
     }
 
     /// Chooses the writes of `batch` for the next entry; `None` if they must wait for the worker's window.
@@ -221,7 +222,8 @@ impl Group {
         is_plenty: bool,
     ) -> Fitting {
         let rough = rough_growth(batch.builder.bytes_len() as u64);
-        let Some(store) = self.store().filter(|_| !(is_plenty && rough <= growth_max && is_ordinary(batch)))
+        let Some(store) =
+            self.cx.store().filter(|_| !(is_plenty && rough <= growth_max && is_ordinary(batch)))
         else {
             return Fitting { ops: batch.builder.len(), growth: rough, ..Fitting::default() };
         };
@@ -231,7 +233,7 @@ impl Group {
         let (mut sum, mut fitting) = (GrowthSum::new(store, script_bytes), Fitting::default());
         for op in batch.builder.ops().flatten() {
             sum.add(&op);
-            let deferred_growth = self.long.turns.deferred.growth_of(op.body);
+            let deferred_growth = self.cx.long.turns.deferred.growth_of(op.body);
             if fitting.ops != 0 && (growth_max < sum.bytes || deferred_growth.is_some()) {
                 break;
             }
@@ -301,8 +303,11 @@ impl Group {
                 && logged.quota_bytes.abs_diff(wanted) <= wanted.saturating_sub(after) / TOLERANCE_RATIO
         };
         // A limit that is still in the queue of writes may replace the one that was proposed here.
-        let logged =
-            self.memory.admission.logged.filter(|_| self.is_batch_done(self.memory.limit_after_batch));
+        let logged = self
+            .memory
+            .admission
+            .logged
+            .filter(|_| self.cx.writes.is_batch_done(self.memory.limit_after_batch));
         match !may_refuse && logged.is_some_and(is_close) {
             true => batch,
             false => self.behind_limit(settings, (wanted, reserved), may_refuse.then_some(capacity), batch),
@@ -319,7 +324,7 @@ impl Group {
     ) -> Batch {
         let limit = MemoryLimit { quota_bytes, ..settings.limit };
         (self.memory.admission.logged, self.memory.admission.reserved_bytes) = (Some(limit), reserved_bytes);
-        let node = least.and_then(|least| self.node_of(least.replica)).map_or("", |node| &node.0);
+        let node = least.and_then(|least| self.cx.node_of(least.replica)).map_or("", |node| &node.0);
         let body = [&limit.encode(), node.as_bytes()].concat();
         let mut builder = EntryBuilder::default();
         let seq = node.len() as u64;
@@ -348,9 +353,9 @@ impl Group {
         admission.was_held = std::mem::take(&mut admission.is_held);
         // A deferred run that has come back may wait for the window for a long time.
         if !admission.was_held {
-            self.long.turns.deferred.age(ticks);
+            self.cx.long.turns.deferred.age(ticks);
         }
-        if self.queue.is_empty() || !has_budget {
+        if self.cx.writes.queue.is_empty() || !has_budget {
             return self.stop_holding();
         }
         // Writes that were not held again since the last tick wait for something else, such as a long script.

@@ -115,13 +115,13 @@ impl Group {
         self.age_reports(ticks);
         self.correct_account();
         self.publish_evictable();
-        let (settings, evicted_keys) = (self.budget(), self.machine.evicted_keys());
+        let (settings, evicted_keys) = (self.budget(), self.cx.machine.evicted_keys());
         let Some(account) = &mut self.memory.account else { return };
         let (evicted_keys, bytes) = (account.exchange_evicted_keys(evicted_keys), account.bytes());
         self.tick_admission(ticks, settings.is_some());
         let room = self.capacity().bytes - bytes.cast_signed();
         self.check_credit();
-        let Some(settings) = settings.filter(|_| self.raft.is_leader()) else { return };
+        let Some(settings) = settings.filter(|_| self.cx.raft.is_leader()) else { return };
         self.memory.shortage.tick(ticks, &settings, room, evicted_keys);
         self.memory.hand.idle_ticks += ticks;
         let lack = settings.headroom().cast_signed() - self.room_for_eviction();
@@ -135,8 +135,8 @@ impl Group {
     /// Publishes this replica's part of the mean size by which all hands of the node judge a key.
     fn publish_evictable(&mut self) {
         // Under a volatile policy only the hand measures the keys, and a former leader's figure would be outdated.
-        let store = self.store().filter(|store| {
-            store.evicts_by_use() && (self.raft.is_leader() || !store.limit().policy.is_volatile())
+        let store = self.cx.store().filter(|store| {
+            store.evicts_by_use() && (self.cx.raft.is_leader() || !store.limit().policy.is_volatile())
         });
         let (keys, mean_bytes) = store
             .and_then(|store| {
@@ -147,14 +147,14 @@ impl Group {
     }
 
     fn plan_move(&mut self, settings: &Settings, lack: u64, bytes: u64, ticks: u64) {
-        let Some(store) = self.store() else { return };
+        let Some(store) = self.cx.store() else { return };
         let (keys, speed) =
             (store.evictable_len() as u128, if store.evicts_by_use() { HAND_SPEED } else { 1 });
         // Under a volatile policy the hand also reads the keys that it skips.
         let tick_keys = (speed * TICK_KEYS_MAX * keys / store.len().max(1) as u128).max(TICK_KEYS_MAX);
         let (hand, shortage) = (&mut self.memory.hand, &self.memory.shortage);
         // Until the last evictions are committed, the other leaders' may not have arrived either.
-        if !settings.limit.policy.evicts() || self.raft.applied_index() < hand.entry_index {
+        if !settings.limit.policy.evicts() || self.cx.raft.applied_index() < hand.entry_index {
             return;
         }
         // Slow moves go by the mean lack. Otherwise a worker that always moves just after another would evict less.
@@ -191,8 +191,8 @@ impl Group {
         let hand = &self.memory.hand;
         hand.due.keys != 0
             && hand.due.bytes != 0
-            && hand.entry_index <= self.raft.applied_index()
-            && !self.is_busy()
+            && hand.entry_index <= self.cx.raft.applied_index()
+            && !self.cx.long.is_busy()
     }
 
     /// Moves the hand, and returns an entry that evicts the unused keys; `None` if there were none.
@@ -204,7 +204,7 @@ impl Group {
             settings.limit.policy.evicts() && room < 2 * settings.headroom().cast_signed()
         };
         let may_evict = self.budget().is_some_and(is_lacking) && !self.is_expiry_behind();
-        let (memory, Machine::Partition(machine)) = (&mut self.memory, &self.machine) else { return None };
+        let (memory, Machine::Partition(machine)) = (&mut self.memory, &self.cx.machine) else { return None };
         let due = &mut memory.hand.due;
         if !may_evict {
             due.keys = 0;
@@ -219,9 +219,9 @@ impl Group {
         push_evictions(&victims, &mut memory.evictor, &mut builder, &mut change);
         change.add_no_writes();
         change.is_measured = true;
-        memory.hand.entry_index = self.raft.last_index() + 1;
+        memory.hand.entry_index = self.cx.raft.last_index() + 1;
         let origins = vec![Origin::None; builder.len()];
-        Some((Batch { number: self.queue.next_batch(), builder, origins }, change))
+        Some((Batch { number: self.cx.writes.queue.next_batch(), builder, origins }, change))
     }
 }
 

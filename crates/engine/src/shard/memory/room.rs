@@ -10,7 +10,8 @@
 use super::budget::{Account, Budget, Settings};
 use super::rough_growth;
 use crate::shard::raft::TICK_MS;
-use crate::shard::{Group, Inflight, Machine};
+use crate::shard::writes::Inflight;
+use crate::shard::{Group, Machine};
 use std::rc::Rc;
 
 /// Ticks for which a figure from another replica is trusted (1 s). That is longer than a failover.
@@ -64,8 +65,8 @@ impl Settings {
 impl Group {
     /// Makes a partition's replica count towards the budget of its node.
     pub(crate) fn join_budget(&mut self, budget: &Rc<Budget>) {
-        if matches!(self.machine, Machine::Partition(_)) {
-            self.memory.account = Some(Account::new(Rc::clone(budget), self.id));
+        if matches!(self.cx.machine, Machine::Partition(_)) {
+            self.memory.account = Some(Account::new(Rc::clone(budget), self.cx.id));
             self.update_account();
         }
     }
@@ -77,7 +78,7 @@ impl Group {
 
     /// The partition's logical bytes, without the changes of a script or transaction that may still be undone.
     pub(super) fn settled_bytes(&self) -> u64 {
-        match &self.machine {
+        match &self.cx.machine {
             Machine::Partition(machine) => machine.settled_bytes(),
             Machine::Meta(_) => 0,
         }
@@ -86,9 +87,9 @@ impl Group {
     /// The partition's logical bytes once this leader's entries in flight are applied, and the transactions
     /// and writes that hold or await its slots have run.
     pub(super) fn projected_bytes(&self) -> u64 {
-        let Machine::Partition(machine) = &self.machine else { return 0 };
-        let (mut bytes, mut freed) = (machine.claimed_bytes(self.long.turns.is_stopped()), 0);
-        for change in self.inflight.iter().map(|entry| &entry.change) {
+        let Machine::Partition(machine) = &self.cx.machine else { return 0 };
+        let (mut bytes, mut freed) = (machine.claimed_bytes(self.cx.long.turns.is_stopped()), 0);
+        for change in self.cx.writes.inflight.iter().map(|entry| &entry.change) {
             bytes += change.growth.unwrap_or_else(|| rough_growth(change.written_bytes));
             freed += change.freed;
         }
@@ -106,7 +107,7 @@ impl Group {
     }
 
     fn capacity_beside(&self, other_bytes: impl Fn(&Account) -> u64) -> Capacity {
-        let replica = self.raft.replica();
+        let replica = self.cx.raft.replica();
         let Some(account) = &self.memory.account else { return Capacity { bytes: i64::MAX, replica } };
         let budget = account.settings().bytes.cast_signed();
         let own_capacity = budget - account.other_bytes().cast_signed();
@@ -126,7 +127,7 @@ impl Group {
     pub(in crate::shard) fn quota_bytes(&self) -> u64 {
         match self.budget() {
             Some(_) => self.capacity().bytes.max(1).cast_unsigned(),
-            None => self.store().map_or(0, |store| store.limit().quota_bytes),
+            None => self.cx.store().map_or(0, |store| store.limit().quota_bytes),
         }
     }
 
@@ -143,7 +144,7 @@ impl Group {
             if figure != 0 || !reports.followers.is_empty() {
                 self.take_follower_report(replica, figure);
             }
-        } else if self.raft.leader() == Some(replica) {
+        } else if self.cx.raft.leader() == Some(replica) {
             reports.fresh_ticks = REPORT_TICKS;
             let projected_bytes = figure.checked_sub(1).map(|bytes| bytes.min(PROJECTED_BYTES_MAX));
             if reports.projected_bytes != projected_bytes {
@@ -158,9 +159,9 @@ impl Group {
             return;
         };
         followers.retain(|report| report.replica != replica);
-        let budget = self.replicas.node_of(replica).and_then(|node| account.budget_of(node));
+        let budget = self.cx.replicas.node_of(replica).and_then(|node| account.budget_of(node));
         if let Some((budget, other_bytes)) =
-            budget.zip(figure.checked_sub(1)).filter(|_| self.raft.is_leader())
+            budget.zip(figure.checked_sub(1)).filter(|_| self.cx.raft.is_leader())
         {
             followers.push(FollowerReport {
                 replica,
@@ -184,7 +185,7 @@ impl Group {
     /// Publishes this replica's size to its node, and sets the figures that its next messages carry.
     pub(in crate::shard) fn update_account(&mut self) {
         let settings = self.budget();
-        if self.raft.is_leader() {
+        if self.cx.raft.is_leader() {
             self.memory.reports.projected_bytes = Some(self.projected_bytes());
             self.memory.reports.fresh_ticks = REPORT_TICKS;
         }
@@ -192,17 +193,18 @@ impl Group {
         let bytes = projected_bytes.unwrap_or_else(|| self.settled_bytes());
         // An entry leaves the window once the other nodes know of its growth.
         let is_unknown =
-            |entry: &&Inflight| self.raft.commit_index() < entry.index || entry.change.is_uncertain;
-        let windowed = self.inflight.iter().filter(is_unknown).map(|entry| entry.change.windowed_bytes);
+            |entry: &&Inflight| self.cx.raft.commit_index() < entry.index || entry.change.is_uncertain;
+        let windowed =
+            self.cx.writes.inflight.iter().filter(is_unknown).map(|entry| entry.change.windowed_bytes);
         let Some(account) = &mut self.memory.account else { return };
         account.set_bytes(bytes, fresh_ticks == 0);
         account.set_uncommitted(windowed.sum());
-        let Some(settings) = settings else { return self.raft.set_memory_figures(0, 0) };
+        let Some(settings) = settings else { return self.cx.raft.set_memory_figures(0, 0) };
 
         // A node that is half empty reports nothing, which saves its leaders the work.
         let other_bytes = account.other_current_bytes();
         let reported = if settings.bytes / 2 < other_bytes + bytes { other_bytes + 1 } else { 0 };
-        self.raft.set_memory_figures(bytes + 1, reported);
+        self.cx.raft.set_memory_figures(bytes + 1, reported);
     }
 
     /// Like [`Group::update_account`], when no append will carry the new size. If it is far from the old one, a leader
@@ -215,7 +217,7 @@ impl Group {
         let Some(settings) = (before != after).then(|| self.budget()).flatten() else { return };
         let is_plenty = settings.is_plenty(self.capacity().bytes - before.max(after).cast_signed());
         if before.abs_diff(after) > settings.share() / if is_plenty { 1 } else { CORRECTION_RATIO } {
-            self.raft.ping();
+            self.cx.raft.ping();
         }
     }
 }

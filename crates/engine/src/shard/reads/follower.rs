@@ -16,23 +16,24 @@ use ringfort_wire::read_index::ReadIndex;
 impl Group {
     /// The leader's answer to a follower's request that arrived before `now`; `None` if the follower must not read.
     pub(crate) fn read_index(&mut self, now: Now) -> Option<ReadIndex> {
-        if !self.is_lease_usable() || self.is_sealed() {
+        if !self.cx.is_lease_usable() || self.cx.is_sealed() {
             return None;
         }
         // The follower's reads keep the lease in use, as the leader's own would.
         self.reads.is_used = true;
-        let (term, index) = (self.raft.term(), self.raft.commit_index());
-        if !self.lease.covers(term, now.boot_us) {
+        let (term, index) = (self.cx.raft.term(), self.cx.raft.commit_index());
+        if !self.cx.lease.covers(term, now.boot_us) {
             return None;
         }
-        let mut answer = ReadIndex::new(self.id.0, self.incarnation, (term, index), self.time_ms(now));
-        self.uncommitted_accepted_slots().for_each(|slot| answer.add_accepted(slot));
+        let mut answer =
+            ReadIndex::new(self.cx.id.0, self.cx.incarnation, (term, index), self.cx.time_ms(now));
+        self.cx.writes.uncommitted_accepted_slots(&self.cx.raft).for_each(|slot| answer.add_accepted(slot));
         Some(answer)
     }
 
     /// Learns the commit index from the leader's answer. Returns whether that gives the group work.
     pub(crate) fn follow_read_index(&mut self, answer: &ReadIndex) -> bool {
-        answer.incarnation == self.incarnation && self.raft.learn_commit(answer.term, answer.index)
+        answer.incarnation == self.cx.incarnation && self.cx.raft.learn_commit(answer.term, answer.index)
     }
 
     /// Answers a read that arrived before the request was sent to which the leader gave `answer`.
@@ -47,18 +48,19 @@ impl Group {
         executed: &mut ExecutedReads,
     ) -> bool {
         // A comparison counts only for the leader that this replica follows.
-        if self.raft.leader().is_none() || self.has_uncompared_entries() {
+        if self.cx.raft.leader().is_none() || self.has_uncompared_entries() {
             return false;
         }
-        let Machine::Partition(machine) = &self.machine else { return false };
+        let Machine::Partition(machine) = &self.cx.machine else { return false };
         // The follower's own clock plays no part: if it were behind, the read would show a key that has expired.
         let now_ms = answer.time_ms.max(machine.log_time_ms());
-        let is_current = answer.incarnation == self.incarnation
-            && answer.index <= self.raft.applied_index()
+        let is_current = answer.incarnation == self.cx.incarnation
+            && answer.index <= self.cx.raft.applied_index()
             && !answer.may_have_accepted(machine.store().slot_at(read.spot));
         let is_current = is_current && machine.seal().is_none();
-        let is_answered = is_current && !self.is_busy() && self.read_at_once(read, now_ms, reply, executed);
-        self.counters.follower_reads += u64::from(is_answered);
+        let is_answered =
+            is_current && !self.cx.long.is_busy() && self.read_at_once(read, now_ms, reply, executed);
+        self.cx.counters.follower_reads += u64::from(is_answered);
         is_answered
     }
 }

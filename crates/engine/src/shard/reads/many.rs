@@ -18,36 +18,36 @@ pub(crate) enum PartRead {
 impl Group {
     /// Executes a part, and appends its reply if that has at most `room` bytes.
     pub(crate) fn read_part(&mut self, body: &[u8], room: usize, now: Now, out: &mut Vec<u8>) -> PartRead {
-        if !self.raft.is_leader() || self.is_busy() || self.is_sealed() {
+        if !self.cx.raft.is_leader() || self.cx.long.is_busy() || self.cx.is_sealed() {
             return PartRead::Declined;
         }
         self.reads.is_used = true;
         if !self.is_covered(now.boot_us) {
             return PartRead::Uncovered;
         }
-        let Machine::Partition(machine) = &self.machine else { return PartRead::Declined };
+        let Machine::Partition(machine) = &self.cx.machine else { return PartRead::Declined };
         // Check the size first, to avoid copying megabytes that would be thrown away.
-        if room <= machine.value_bytes(body) || self.slot_waits_of(body).must_wait() {
+        if room <= machine.value_bytes(body) || self.cx.slot_waits_of(body).must_wait() {
             return PartRead::Declined;
         }
-        let (start, lookups) = (out.len(), self.lookups());
-        let now_ms = self.time_ms(now);
+        let (start, lookups) = (out.len(), self.cx.lookups());
+        let now_ms = self.cx.time_ms(now);
         if machine.prepare_watch(now_ms, false, body).is_some() {
             return PartRead::Declined;
         }
         machine.put_version(body, now_ms, false, out);
-        let begun = machine.read_begin(now_ms, false, self.limits.turn_steps, body, out);
+        let begun = machine.read_begin(now_ms, false, self.cx.limits.turn_steps, body, out);
         // Discard the step count, or it would be charged to the next write. A bundle's size already bounds its work.
         machine.store().take_spent();
         match begun {
             (ReadOutcome::Done, None)
-                if !self.has_hidden_unlogged_expiry(now_ms) && out.len() - start <= room =>
+                if !self.cx.has_hidden_unlogged_expiry(now_ms) && out.len() - start <= room =>
             {
-                PartRead::Executed { term: self.raft.term(), applied_index: self.raft.applied_index() }
+                PartRead::Executed { term: self.cx.raft.term(), applied_index: self.cx.raft.applied_index() }
             }
             _ => {
                 out.truncate(start);
-                self.restore_lookups(lookups);
+                self.cx.restore_lookups(lookups);
                 PartRead::Declined
             }
         }
@@ -56,9 +56,9 @@ impl Group {
     /// Whether a part that was executed in `term` may be answered. `after` must be read from the clock after the
     /// execution.
     pub(crate) fn finish_part(&mut self, term: u64, after: Now) -> bool {
-        let is_leader_in_term = self.raft.is_leader() && self.raft.term() == term;
-        let is_covered = is_leader_in_term && self.lease.covers(term, after.boot_us);
-        self.counters.lease_reads += u64::from(is_covered);
+        let is_leader_in_term = self.cx.raft.is_leader() && self.cx.raft.term() == term;
+        let is_covered = is_leader_in_term && self.cx.lease.covers(term, after.boot_us);
+        self.cx.counters.lease_reads += u64::from(is_covered);
         is_covered
     }
 }

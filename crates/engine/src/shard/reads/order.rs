@@ -62,7 +62,7 @@ impl Group {
     #[inline]
     pub(crate) fn follows_earlier_read(&self, origin: Origin, ports: &impl Ports) -> bool {
         self.reads.is_waiting() && self.reads.connections.get(origin).is_some()
-            || ports.has_delayed_read(self.id, origin)
+            || ports.has_delayed_read(self.cx.id, origin)
     }
 
     /// Removes the waiting reads of the connection of `origin`, and returns their origins for the caller to answer.
@@ -84,7 +84,7 @@ impl Group {
     /// Whether a waiting read must stay behind an earlier one. The reads ahead of it must already be registered in
     /// `connections`.
     pub(super) fn is_held_by_earlier_read(&self, origin: Origin, ports: &impl Ports) -> bool {
-        self.reads.connections.get(origin) == Some(true) || ports.has_delayed_read(self.id, origin)
+        self.reads.connections.get(origin) == Some(true) || ports.has_delayed_read(self.cx.id, origin)
     }
 
     /// Whether a read that keeps waiting holds up the later ones of its connection.
@@ -92,7 +92,7 @@ impl Group {
     /// A read that waits for a write of its session does not. Later reads wait for that write themselves, unless the
     /// proxy has given it up. In that case the write may never arrive, and the proxy has resent this read.
     pub(super) fn holds_later_reads(&self, read: &WaitingRead) -> bool {
-        match &self.machine {
+        match &self.cx.machine {
             Machine::Partition(machine) => machine.is_applied(read.session, read.seq),
             Machine::Meta(_) => false,
         }

@@ -115,8 +115,8 @@ impl Group {
     #[inline]
     pub(crate) fn must_renew(&self, now: Now) -> bool {
         self.reads.is_used
-            && match self.raft.is_leader() {
-                true => self.lease.is_half_gone(self.raft.term(), now.boot_us),
+            && match self.cx.raft.is_leader() {
+                true => self.cx.lease.is_half_gone(self.cx.raft.term(), now.boot_us),
                 false => !self.reads.is_younger(self.reads.age_max_us / 2, now.boot_us),
             }
     }
@@ -124,9 +124,9 @@ impl Group {
     /// Renews a lease that was used lately, so that the next read needs no round trip. Returns whether the group has work.
     pub(crate) fn keep_lease(&mut self, now: Now) -> bool {
         let is_due = (self.reads.is_used || now.boot_us < self.reads.renews_until_us)
-            && self.raft.is_leader()
-            && !self.raft.is_singleton()
-            && self.lease.is_half_gone(self.raft.term(), now.boot_us);
+            && self.cx.raft.is_leader()
+            && !self.cx.raft.is_singleton()
+            && self.cx.lease.is_half_gone(self.cx.raft.term(), now.boot_us);
         if is_due {
             self.ask_quorum(now);
         }
@@ -152,23 +152,28 @@ impl Group {
     /// Starts a leader's round, unless a recent one is in flight.
     pub(crate) fn ask_quorum(&mut self, now: Now) {
         // A new leader does not know the true commit index until an entry of its own term commits (Raft §8).
-        if self.raft.is_own_term_committed()
-            && self.lease.covers_node(now.boot_us)
+        if self.cx.raft.is_own_term_committed()
+            && self.cx.lease.covers_node(now.boot_us)
             && let Some(round) = self.reads.issue(now.boot_us)
         {
-            self.counters.read_rounds += 1;
-            self.raft.read_index(round);
+            self.cx.counters.read_rounds += 1;
+            self.cx.raft.read_index(round);
         }
     }
 
     pub(super) fn start_follower_round(&mut self, now: Now, ports: &mut impl Ports) {
         if (self.must_renew(now) || self.reads.needs_round())
-            && let Some(leader) = self.raft.leader()
+            && let Some(leader) = self.cx.raft.leader()
             && let Some(round) = self.reads.issue(now.boot_us)
-            && let Some(node) = self.node_of(leader)
+            && let Some(node) = self.cx.node_of(leader)
         {
-            ports.send(self.id, self.incarnation, node, &self.raft.request_read_index(leader, round));
-            self.counters.read_rounds += 1;
+            ports.send(
+                self.cx.id,
+                self.cx.incarnation,
+                node,
+                &self.cx.raft.request_read_index(leader, round),
+            );
+            self.cx.counters.read_rounds += 1;
         }
     }
 }

@@ -5,7 +5,7 @@
 
 use crate::shard::machine::PartitionMachine;
 use crate::shard::machine::distributed::slots_of;
-use crate::shard::{Group, Machine};
+use crate::shard::{Context, Machine};
 use ringfort_wire::distributed::HoldName;
 
 /// Why a read may not be executed on the present state.
@@ -25,7 +25,7 @@ impl SlotWaits {
     }
 }
 
-impl Group {
+impl Context {
     /// What a read must wait for. `slots` returns the read's slots, or none if it may touch any. It is called only if
     /// some read may have to wait.
     #[inline(always)]
@@ -34,7 +34,9 @@ impl Group {
         slots: impl FnOnce(&PartitionMachine) -> S,
     ) -> SlotWaits {
         match &self.machine {
-            Machine::Partition(machine) if machine.may_delay_commands() || self.has_accepted_writes() => {
+            Machine::Partition(machine)
+                if machine.may_delay_commands() || self.writes.has_accepted_writes(&self.raft) =>
+            {
                 self.find_slot_waits(machine, slots(machine).as_ref())
             }
             _ => SlotWaits::default(),
@@ -56,6 +58,6 @@ impl Group {
                 queues.has_queue(*slot) || machine.meets_reservation(&[HoldName::of_slot(*slot)])
             }),
         };
-        SlotWaits { has_queue, accepted_batch: self.accepted_batch_in(slots) }
+        SlotWaits { has_queue, accepted_batch: self.writes.accepted_batch_in(&self.raft, slots) }
     }
 }

@@ -99,7 +99,7 @@ fn only_marked_writes_that_always_answer_ok_are_accepted() {
 fn a_child_accepts_no_mset_with_a_key_of_its_sibling() {
     let mut trio = Trio::new();
     for group in &mut trio.groups {
-        group.machine = Machine::Partition(Box::new(PartitionMachine::new(0, 8191)));
+        group.cx.machine = Machine::Partition(Box::new(PartitionMachine::new(0, 8191)));
     }
     let mut trio = trio.with_distant_followers();
     assert!(trio.accepts(&marked("MSET b 1 c 2")));

@@ -9,7 +9,7 @@ fn branch(leader: usize, term: u64, values: &[&[u8]]) -> Trio {
     let mut trio = Trio::without_leader();
     trio.cut = vec![3 - leader as u64];
     trio.now.wall_ms += 1000 * leader as u64;
-    trio.groups[leader - 1].raft.forget_leader(term - 1);
+    trio.groups[leader - 1].cx.raft.forget_leader(term - 1);
     trio.groups[leader - 1].campaign();
     trio.settle();
     for value in values {
@@ -24,7 +24,7 @@ fn branch(leader: usize, term: u64, values: &[&[u8]]) -> Trio {
 /// Connects replica 1 of `first` to replicas 2 and 3 of `second`. Replica 1 no longer leads.
 fn join(mut first: Trio, mut second: Trio) -> Trio {
     let term = first.groups[0].raft().term();
-    first.groups[0].raft.forget_leader(term);
+    first.groups[0].cx.raft.forget_leader(term);
     std::mem::swap(&mut first.groups[0], &mut second.groups[0]);
     std::mem::swap(&mut first.logs[0], &mut second.logs[0]);
     second.cut.clear();
@@ -85,7 +85,7 @@ fn a_diverged_replica_answers_no_read() {
 #[test]
 fn a_follower_reads_again_once_it_has_compared_itself_with_its_leader() {
     let mut trio = branch(1, 1, &[b"a", b"a"]);
-    trio.groups[2].raft.forget_leader(1);
+    trio.groups[2].cx.raft.forget_leader(1);
     trio.tick(HEARTBEAT_TICKS);
     trio.read_as_replica(3, 9, b"k");
     trio.settle();
@@ -105,7 +105,7 @@ fn a_fingerprint_that_is_ahead_of_a_follower_is_compared_later() {
 
 /// Lets replica 1 campaign first, and returns whether it has won.
 fn replica_1_wins(trio: &mut Trio) -> bool {
-    trio.groups[1..].iter_mut().for_each(|group| group.raft.forget_leader(group.raft.term()));
+    trio.groups[1..].iter_mut().for_each(|group| group.cx.raft.forget_leader(group.cx.raft.term()));
     trio.tick(1);
     trio.groups[0].campaign();
     trio.settle();

@@ -21,7 +21,7 @@ impl Trio {
     fn with_small_batches(quota_bytes: u64, policy: Policy) -> Self {
         let mut trio = Self::new();
         for group in &mut trio.groups {
-            group.limits.turn_steps = BATCH as usize / 2;
+            group.cx.limits.turn_steps = BATCH as usize / 2;
         }
         trio.set_maxmemory(quota_bytes, policy);
         trio
@@ -108,7 +108,7 @@ fn deletion_outruns_a_writer_that_adds_more_than_a_batch_in_each_turn() {
         let mut trio = Trio::with_small_batches(0, Policy::NoEviction);
         let mut rounds = 0;
         for _ in 0..100 {
-            if trio.groups[0].queue.is_empty() {
+            if trio.groups[0].cx.writes.queue.is_empty() {
                 trio.write_expiring(writer, rounds, LEN);
                 rounds += 1;
             }
@@ -145,7 +145,7 @@ fn expired_keys_go_before_a_write_is_refused_or_a_key_is_evicted() {
                     trio.write_expiring(writer, 5 * round + part, 100);
                 }
                 trio.expiry_turn();
-                while !trio.groups[0].queue.is_empty() {
+                while !trio.groups[0].cx.writes.queue.is_empty() {
                     assert!(trio.expiry_turn(), "{policy:?} {writer:?}: the writes wait for nothing");
                 }
                 trio.tick(2);

@@ -81,7 +81,7 @@ fn a_leader_that_may_be_none_answers_no_follower() {
     let mut trio = Trio::new();
     trio.write(1, 1, &[b"k", b"v"], Command::Set);
     trio.settle();
-    let ask = trio.groups[1].raft.request_read_index(1, 7);
+    let ask = trio.groups[1].cx.raft.request_read_index(1, 7);
     trio.groups[0].step(ask.clone(), &mut trio.ports[0]);
     trio.serve_reads(1);
     trio.finish_reads(1);

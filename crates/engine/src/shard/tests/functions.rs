@@ -39,7 +39,7 @@ fn no_call_runs_older_code_than_its_sender_knows() {
     trio.tick(2 * HEARTBEAT_TICKS);
     assert_eq!([1, 2, 3, 4, 5].map(|id| trio.answers(id)), [[":1"], [":0"], [":2"], [":2"], [":0"]]);
 
-    let Machine::Partition(machine) = &mut trio.groups[1].machine else { panic!("a partition") };
+    let Machine::Partition(machine) = &mut trio.groups[1].cx.machine else { panic!("a partition") };
     let (mut restorer, mut bytes) = (machine.restorer(), Vec::new());
     machine.snapshot_begin();
     while !machine.snapshot_next(1 << 20, &mut bytes) {}

@@ -157,7 +157,7 @@ fn a_leader_leaves_only_for_a_better_grade() {
 fn a_drained_leader_hands_over_to_a_slow_replica_for_good() {
     let mut trio = Trio::new();
     for group in &mut trio.groups {
-        group.set_replicas(MappedReplicas { preferred: 2, drained: vec![1], ..group.replicas.clone() });
+        group.set_replicas(MappedReplicas { preferred: 2, drained: vec![1], ..group.cx.replicas.clone() });
     }
     let term = trio.groups[0].raft().term();
     assert_eq!(trio.leader_with([Fitness::Fit, Fitness::Slow, Fitness::Slow], 3 * RETURN_TICKS), 1);
@@ -184,9 +184,9 @@ fn a_slow_leader_gives_up_its_lease_before_it_hands_over() {
     let mut trio = Trio::with_tiers([0, 1, 2]);
     let leader = &mut trio.groups[0];
     let term = leader.raft().term();
-    leader.lease.confirm(term, 1);
-    assert!(leader.lease.covers(term, 2));
+    leader.cx.lease.confirm(term, 1);
+    assert!(leader.cx.lease.covers(term, 2));
     leader.set_fitness(Fitness::Slow);
     leader.transfer_to_fitter();
-    assert!(leader.raft().is_transferring() && !leader.lease.covers(term, 2));
+    assert!(leader.raft().is_transferring() && !leader.cx.lease.covers(term, 2));
 }

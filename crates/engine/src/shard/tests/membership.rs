@@ -116,28 +116,28 @@ fn an_answer_that_shows_that_a_snapshot_is_needed_has_the_leader_take_a_turn() {
 fn one_change_at_a_time_and_none_during_a_transfer() {
     let mut trio = Trio::new();
     let leader = &mut trio.groups[0];
-    leader.raft.change(&Change::AddLearner(4), 2).unwrap();
-    assert_eq!(leader.raft.change(&Change::AddLearner(5), 2), Err(ProposeError::Changing));
+    leader.cx.raft.change(&Change::AddLearner(4), 2).unwrap();
+    assert_eq!(leader.cx.raft.change(&Change::AddLearner(5), 2), Err(ProposeError::Changing));
     assert!(!leader.transfer(None), "nor a transfer during a change");
     trio.settle();
     let leader = &mut trio.groups[0];
     assert_eq!(
-        leader.raft.change(&Change::AddLearner(5), 1),
+        leader.cx.raft.change(&Change::AddLearner(5), 1),
         Err(ProposeError::Changing),
         "from an older map"
     );
-    assert_eq!(leader.raft.change(&Change::Leave, 2), Err(ProposeError::Changing), "nothing to leave");
+    assert_eq!(leader.cx.raft.change(&Change::Leave, 2), Err(ProposeError::Changing), "nothing to leave");
     trio.cut = vec![2, 3];
     assert!(trio.groups[0].transfer(None));
-    assert_eq!(trio.groups[0].raft.change(&Change::RemoveLearner(4), 2), Err(ProposeError::Transferring));
-    assert_eq!(trio.groups[1].raft.change(&Change::RemoveLearner(4), 2), Err(ProposeError::NotLeader));
+    assert_eq!(trio.groups[0].cx.raft.change(&Change::RemoveLearner(4), 2), Err(ProposeError::Transferring));
+    assert_eq!(trio.groups[1].cx.raft.change(&Change::RemoveLearner(4), 2), Err(ProposeError::NotLeader));
 }
 
 #[test]
 fn a_leader_that_cannot_write_hands_over_in_the_middle_of_a_change() {
     let mut trio = Trio::new();
     trio.has_slow_disk = true;
-    trio.groups[0].raft.change(&Change::AddLearner(4), 2).unwrap();
+    trio.groups[0].cx.raft.change(&Change::AddLearner(4), 2).unwrap();
     trio.settle();
     let is_known = |n: usize| trio.groups[n].raft().membership().contains(4);
     assert!([1, 2].into_iter().all(is_known) && !is_known(0), "the others have committed it");
@@ -153,7 +153,7 @@ fn a_lease_from_before_a_change_of_the_members_is_none() {
     trio.settle();
     trio.read(1, 2, b"k");
     assert!(trio.has_executed(1), "the write's round covers it");
-    trio.groups[0].raft.change(&Change::AddLearner(4), 2).unwrap();
+    trio.groups[0].cx.raft.change(&Change::AddLearner(4), 2).unwrap();
     let mut ports = std::mem::take(&mut trio.ports[0]);
     trio.settle();
     trio.ports[0].replies.append(&mut ports.replies);

@@ -26,7 +26,7 @@ fn fail_over(trio: &mut Trio) -> (LogEntry, usize) {
 fn queued_batches_are_proposed_in_local_primary_order() {
     let mut trio = Trio::new();
     trio.write(1, 1, &[b"k", b"a"], Command::Append);
-    trio.groups[0].queue.start_batch();
+    trio.groups[0].cx.writes.queue.start_batch();
     trio.write(1, 2, &[b"k", b"b"], Command::Append);
     let leader = &mut trio.groups[0];
     leader.propose(trio.now, &mut trio.ports[0]);

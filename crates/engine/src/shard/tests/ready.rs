@@ -54,7 +54,7 @@ impl Group {
     /// Takes the next round with its number. [`Group::apply_taken`] must follow.
     pub(crate) fn take_ready(&mut self, ports: &mut impl Ports) -> Option<(u64, Work)> {
         let round = self.take_round(ports)?;
-        let entries = self.raft.entries_of(&round).concat();
+        let entries = self.cx.raft.entries_of(&round).concat();
         Some((round.number, Work { entries, hard_state: round.hard_state }))
     }
 }

@@ -6,10 +6,10 @@ use ringfort_resp::level::OLDEST_SERVED;
 /// A group whose last entry is of an old level, in a cluster that has been raised since.
 fn lagging_trio() -> Trio {
     let mut trio = Trio::new();
-    trio.groups.iter_mut().for_each(|group| group.replicas.level = OLDEST_SERVED - 1);
+    trio.groups.iter_mut().for_each(|group| group.cx.replicas.level = OLDEST_SERVED - 1);
     trio.write(1, 1, &[b"k", b"v"], Command::Set);
     trio.tick(2 * HEARTBEAT_TICKS);
-    trio.groups.iter_mut().for_each(|group| group.replicas.level = OLDEST_SERVED);
+    trio.groups.iter_mut().for_each(|group| group.cx.replicas.level = OLDEST_SERVED);
     trio
 }
 

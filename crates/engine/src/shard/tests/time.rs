@@ -121,7 +121,7 @@ fn a_deletion_from_before_the_return_spares_later_fields() {
     let mut trio = Trio::with_agreed_time();
     trio.call_text("HSETEX h EX 60 FIELDS 1 old v");
     trio.now.wall_ms += DAY_MS;
-    trio.groups[0].stamp(trio.now);
+    trio.groups[0].cx.stamp(trio.now);
     trio.send_text(1, "HSETEX h EX 60 FIELDS 1 new v");
     let read = Submission { is_after_queued: false, ..Trio::submission(1, &[]) };
     let body = command("HLEN h");
@@ -157,5 +157,5 @@ fn a_new_leader_does_not_undo_a_return_that_it_has_not_applied() {
     let mut trio = Trio::with_agreed_time();
     trio.log_a_day_ahead("SET k ahead");
     trio.tick(2 * HEARTBEAT_TICKS);
-    assert_eq!(trio.groups[1].stamp(trio.now), trio.now.wall_ms);
+    assert_eq!(trio.groups[1].cx.stamp(trio.now), trio.now.wall_ms);
 }

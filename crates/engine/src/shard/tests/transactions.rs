@@ -66,7 +66,7 @@ impl Trio {
     }
 
     fn begin_long_try(&mut self) {
-        self.groups[0].limits.turn_steps = 1;
+        self.groups[0].cx.limits.turn_steps = 1;
         self.send_try(1, LONG_TRY, 1, &many_increments());
         assert_eq!(
             self.groups[0].store().unwrap().len(),
@@ -188,7 +188,7 @@ fn an_idle_partition_refuses_what_waits_for_a_stuck_hold() {
 #[test]
 fn a_step_that_ends_a_hold_passes_a_full_queue() {
     let mut trio = Trio::with_a_hold();
-    (trio.holds_writes, trio.groups[0].limits.queue_bytes) = (true, 100);
+    (trio.holds_writes, trio.groups[0].cx.limits.queue_bytes) = (true, 100);
     trio.log(1, 1, &command(&format!("SET b {}", "x".repeat(60))));
     trio.log(1, 2, &hold(2, "f"));
     trio.log(1, 3, &release(1, ALL_HOLDS));
@@ -200,7 +200,7 @@ fn a_step_that_ends_a_hold_passes_a_full_queue() {
 #[test]
 fn a_step_that_ends_a_hold_keeps_no_oversized_write_out() {
     let mut trio = Trio::with_a_hold();
-    (trio.holds_writes, trio.groups[0].limits.queue_bytes) = (true, 100);
+    (trio.holds_writes, trio.groups[0].cx.limits.queue_bytes) = (true, 100);
     let oversized = command(&format!("SET b {}", "x".repeat(200)));
     trio.log(1, 1, &release(1, ALL_HOLDS));
     trio.log(1, 2, &oversized);
@@ -266,7 +266,7 @@ fn another_try_of_an_attempt_does_not_take_over_the_one_that_is_running() {
 #[test]
 fn a_try_behind_a_long_write_is_soon_answered_delayed() {
     let mut trio = Trio::with_a_hold();
-    trio.groups[0].long.turns = machine::Turns::new(1);
+    trio.groups[0].cx.long.turns = machine::Turns::new(1);
     trio.log(1, 1, &exec(&[], &["INCR f"; 100]));
     trio.send_try(1, 2, 1, &["INCR b"]);
     assert!(trio.answers(2).is_empty());

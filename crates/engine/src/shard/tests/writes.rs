@@ -118,7 +118,7 @@ fn a_returned_leader_has_nothing_that_was_never_acknowledged() {
 fn an_entry_has_the_level_of_the_cluster_and_one_that_is_not_known_stops_a_replica() {
     let mut trio = Trio::new();
     let levels = |trio: &Trio| trio.groups.iter().map(|group| group.machine().level()).collect::<Vec<_>>();
-    trio.groups.iter_mut().for_each(|group| group.replicas.level = 10);
+    trio.groups.iter_mut().for_each(|group| group.cx.replicas.level = 10);
     trio.write(1, 1, &[b"k", b"v"], Command::Set);
     trio.tick(2 * HEARTBEAT_TICKS);
     assert_eq!(levels(&trio), [10, 10, 10], "whatever this version knows");
@@ -128,21 +128,21 @@ fn an_entry_has_the_level_of_the_cluster_and_one_that_is_not_known_stops_a_repli
     trio.tick(2 * HEARTBEAT_TICKS);
     assert_eq!(levels(&trio), [11, 11, 11]);
     let (group, ports) = (&mut trio.groups[0], &mut trio.ports[0]);
-    group.limits.feature_level = 8;
+    group.cx.limits.feature_level = 8;
     group.write(OpKind::Command, Trio::submission(3, &body(Command::Set, &[b"k", b"v"])), ports);
     group.propose(trio.now, ports);
-    let taken = group.raft.last_index();
+    let taken = group.cx.raft.last_index();
     let entry = LogEntry {
         index: taken,
-        term: group.raft.term(),
+        term: group.cx.raft.term(),
         kind: raft::ENTRY_NORMAL,
         data: EntryBuilder::default().finish(9, 0, 0).into(),
     };
     let refused = group.apply(&[entry], ports).unwrap_err().to_string();
     assert!(refused.contains("knows feature levels up to 8, and the cluster is at level 9"), "{refused}");
-    group.limits.feature_level = level::NEWEST;
+    group.cx.limits.feature_level = level::NEWEST;
     let data = EntryBuilder::default().finish(200 << 8 | level::NEWEST, 0, 0).into();
-    let entry = LogEntry { index: taken, term: group.raft.term(), kind: raft::ENTRY_NORMAL, data };
+    let entry = LogEntry { index: taken, term: group.cx.raft.term(), kind: raft::ENTRY_NORMAL, data };
     let refused = group.apply(&[entry], ports).unwrap_err().to_string();
     assert!(refused.contains("it was written with draft 20"), "{refused}");
 }
@@ -160,6 +160,6 @@ fn small_writes_to_distant_followers_wait_for_no_earlier_entry() {
                 trio.settle();
             }
         }
-        assert_eq!(trio.groups[0].inflight.len(), in_flight);
+        assert_eq!(trio.groups[0].cx.writes.inflight.len(), in_flight);
     }
 }

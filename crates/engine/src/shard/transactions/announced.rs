@@ -113,8 +113,8 @@ impl Group {
         now: Now,
         ports: &mut impl Ports,
     ) {
-        let (Machine::Partition(machine), true) = (&self.machine, self.raft.is_leader()) else {
-            return ports.reply(origin, Status::NotLeader(self.leader_hint()));
+        let (Machine::Partition(machine), true) = (&self.cx.machine, self.cx.raft.is_leader()) else {
+            return ports.reply(origin, Status::NotLeader(self.cx.leader_hint()));
         };
         let (announced, now_ms) = (&mut self.transactions.announced, now.boot_us / 1000);
         let answer = if last.state == ExecutionState::Running {
@@ -140,7 +140,8 @@ impl Group {
             return ports.reply(origin, Status::Busy);
         }
         for run in announced.running.values_mut() {
-            run.is_kill_wanted |= run.last.kind == Some(kind) && Some(run.last.home) == self.id.partition();
+            run.is_kill_wanted |=
+                run.last.kind == Some(kind) && Some(run.last.home) == self.cx.id.partition();
         }
         announced.kills.push(Kill { origin, kind, otherwise });
         announced.answer_vain_kills(ports);
@@ -149,7 +150,7 @@ impl Group {
     /// The scripts that have their home here.
     pub(crate) fn proxy_scripts(&self) -> impl Iterator<Item = ProxyScript> {
         let all = self.transactions.announced.running.values().map(|run| &run.last);
-        let own = all.filter(|last| last.kind.is_some() && Some(last.home) == self.id.partition());
+        let own = all.filter(|last| last.kind.is_some() && Some(last.home) == self.cx.id.partition());
         own.take(SHOWN_MAX).map(|last| ProxyScript {
             name: last.name.clone(),
             is_function: last.kind == Some(Overdue::Function),
@@ -167,7 +168,7 @@ impl Group {
         links: &[u64],
         mut send: impl FnMut(u64, &HoldReport) -> bool,
     ) {
-        let Machine::Partition(machine) = &self.machine else { return };
+        let Machine::Partition(machine) = &self.cx.machine else { return };
         let (announced, queues) = (&mut self.transactions.announced, machine.queues());
         let mut slots: Vec<u16> =
             announced.running.values().flat_map(|run| queues.slots_held_by(run.last.attempt)).collect();
@@ -208,7 +209,7 @@ impl Group {
     }
 
     pub(super) fn age_announced(&mut self, ticks: u64, ports: &mut impl Ports) {
-        if !self.raft.is_leader() {
+        if !self.cx.raft.is_leader() {
             return self.give_up_announced(ports);
         }
         let announced = &mut self.transactions.announced;
@@ -222,6 +223,6 @@ impl Group {
     pub(super) fn give_up_announced(&mut self, ports: &mut impl Ports) {
         let Announced { kills, exhausted, .. } = std::mem::take(&mut self.transactions.announced);
         self.transactions.announced.exhausted = exhausted;
-        kills.into_iter().for_each(|kill| ports.reply(kill.origin, Status::NotLeader(self.leader_hint())));
+        kills.into_iter().for_each(|kill| ports.reply(kill.origin, Status::NotLeader(self.cx.leader_hint())));
     }
 }

@@ -8,10 +8,10 @@
 //! each leader.
 
 use crate::clock::Now;
-use crate::shard::{Group, Machine, Origin};
+use crate::shard::{Group, Machine};
 use ringfort_ring::PartitionId;
 use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, StepAnswer};
-use ringfort_wire::entry::{Op, OpKind};
+use ringfort_wire::entry::OpKind;
 use std::collections::BTreeMap;
 
 /// Time without a sign of life after which a finisher acts, ms. A proxy sends one four times as often.
@@ -93,10 +93,10 @@ impl Group {
         now: Now,
         mut send: impl FnMut(FinisherRequest, Vec<u8>),
     ) {
-        let (is_leading, finisher) = (self.is_lease_usable(), &mut self.transactions.finisher);
-        let Machine::Partition(machine) = &self.machine else { return };
-        if !is_leading || finisher.term != self.raft.term() {
-            *finisher = Finisher { term: self.raft.term(), ..Finisher::default() };
+        let (is_leading, finisher) = (self.cx.is_lease_usable(), &mut self.transactions.finisher);
+        let Machine::Partition(machine) = &self.cx.machine else { return };
+        if !is_leading || finisher.term != self.cx.raft.term() {
+            *finisher = Finisher { term: self.cx.raft.term(), ..Finisher::default() };
         }
         if !is_leading {
             return;
@@ -141,12 +141,15 @@ impl Group {
         }
 
         // Only an entry tells the replicas that a hold has become stuck, and an idle partition has none.
-        let now_ms = self.time_ms(now);
-        if machine.queues().gets_stuck_by(now_ms) && self.queue.is_empty() && self.inflight.is_empty() {
-            self.queue.start_batch();
+        let now_ms = self.cx.time_ms(now);
+        if machine.queues().gets_stuck_by(now_ms)
+            && self.cx.writes.queue.is_empty()
+            && self.cx.writes.inflight.is_empty()
+        {
+            self.cx.writes.queue.start_batch();
         }
         if !ids.is_empty() {
-            self.push_step(&Step::Forget { ids, is_from_finisher: true });
+            self.cx.push_own(OpKind::Command, &Step::Forget { ids, is_from_finisher: true }.encode());
         }
     }
 
@@ -162,9 +165,9 @@ impl Group {
             RequestKind::Resolve => {
                 finisher.holders.entry(id).and_modify(|next| *next = retry);
                 // After "committed" the home delivers the writes.
-                if answer == Some(StepAnswer::Aborted) && self.raft.is_leader() {
-                    self.counters.finisher_aborts += 1;
-                    self.push_step(&Step::Release { id, number: ALL_HOLDS });
+                if answer == Some(StepAnswer::Aborted) && self.cx.raft.is_leader() {
+                    self.cx.counters.finisher_aborts += 1;
+                    self.cx.push_own(OpKind::Command, &Step::Release { id, number: ALL_HOLDS }.encode());
                 }
             }
             RequestKind::Run => {
@@ -174,7 +177,7 @@ impl Group {
                     return;
                 };
                 if answer == Some(StepAnswer::Done) {
-                    self.counters.finisher_deliveries += u64::from(missing.remove(&to).is_some());
+                    self.cx.counters.finisher_deliveries += u64::from(missing.remove(&to).is_some());
                 } else {
                     missing.entry(to).and_modify(|next| *next = retry);
                 }
@@ -187,11 +190,5 @@ impl Group {
     pub(crate) fn needs_finisher(&self) -> bool {
         let finisher = &self.transactions.finisher;
         self.has_transactions() || !finisher.holders.is_empty() || !finisher.decisions.is_empty()
-    }
-
-    fn push_step(&mut self, step: &Step<'_>) {
-        let op =
-            Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &step.encode() };
-        self.push(Origin::None, &op);
     }
 }

@@ -20,7 +20,7 @@ pub(in crate::shard) fn ends_hold(kind: OpKind, body: &[u8]) -> bool {
 impl Group {
     /// Notes that the last queued batch has a step that may overtake.
     pub(in crate::shard) fn note_overtaking_step(&mut self) {
-        self.transactions.steps_from_batch.get_or_insert_with(|| self.queue.last_batch());
+        self.transactions.steps_from_batch.get_or_insert_with(|| self.cx.writes.queue.last_batch());
     }
 
     #[inline]
@@ -33,8 +33,9 @@ impl Group {
     pub(in crate::shard) fn take_overtaking_steps(&mut self) -> Option<(Batch, Change)> {
         let from = self.transactions.steps_from_batch.take()?;
         let has_steps = |batch: &Batch| batch.builder.ops().flatten().any(|op| ends_hold(op.kind, op.body));
-        let mut steps = Batch { number: self.queue.next_batch(), ..Batch::default() };
-        let (position, batch) = self.queue.take_first(|batch| from <= batch.number && has_steps(batch))?;
+        let mut steps = Batch { number: self.cx.writes.queue.next_batch(), ..Batch::default() };
+        let (position, batch) =
+            self.cx.writes.queue.take_first(|batch| from <= batch.number && has_steps(batch))?;
         let mut rest = Batch { number: batch.number, ..Batch::default() };
         for (op, origin) in batch.builder.ops().flatten().zip(&batch.origins) {
             let part = if ends_hold(op.kind, op.body) { &mut steps } else { &mut rest };
@@ -43,7 +44,7 @@ impl Group {
         }
         self.transactions.steps_from_batch = Some(batch.number);
         if !rest.builder.is_empty() {
-            self.queue.put_back(position, rest);
+            self.cx.writes.queue.put_back(position, rest);
         }
         let mut change = Change::default();
         change.add_no_writes();

@@ -4,7 +4,8 @@
 //! runs in slices, and makes its group [busy](Group::is_busy) like a long write. Others wait meanwhile, in the order of their
 //! arrival.
 
-use crate::shard::machine::{LongTry, TryRequest, parse};
+use crate::shard::long::RunningTry;
+use crate::shard::machine::{TryRequest, parse};
 use crate::shard::raft::TICK_MS;
 use crate::shard::reads::{BYTES_PER_STEP, ExecutedReads};
 use crate::shard::{Group, Machine, Origin, Ports};
@@ -25,20 +26,15 @@ const TRY_STEPS: usize = 64;
 pub(super) struct Tries {
     waiting: VecDeque<WaitingTry>,
     waiting_bytes: usize,
-    running: Option<RunningTry>,
-    /// The error for a `Try` that has writes, while the node accepts none.
-    write_refusal: Option<&'static [u8]>,
 }
 
-impl Tries {
-    /// The error that takes the place of a `Try`'s answer, if its writes are refused. Its proxy then releases the holds.
-    /// A transaction that only reads is not refused for the expired keys that it removes.
-    /// Neither is one that only deletes, which is the way out if the data itself fills the disk.
-    fn refusal_of(&self, answer: &[u8], only_deletes: bool) -> Option<&'static [u8]> {
-        let refusal = self.write_refusal.filter(|_| !only_deletes)?;
-        let StepAnswer::Tried { writes, .. } = StepAnswer::decode(answer)? else { return None };
-        (!split_removals(writes).1.is_empty()).then_some(refusal)
-    }
+/// The error that takes the place of a `Try`'s answer, if its writes are refused. Its proxy then releases the holds.
+/// A transaction that only reads is not refused for the expired keys that it removes.
+/// Neither is one that only deletes, which is the way out if the data itself fills the disk.
+fn refusal_of(refusal: Option<&'static [u8]>, answer: &[u8], only_deletes: bool) -> Option<&'static [u8]> {
+    let refusal = refusal.filter(|_| !only_deletes)?;
+    let StepAnswer::Tried { writes, .. } = StepAnswer::decode(answer)? else { return None };
+    (!split_removals(writes).1.is_empty()).then_some(refusal)
 }
 
 /// Whether an encoded EXEC does nothing but delete and flush.
@@ -61,17 +57,6 @@ struct WaitingTry {
     delay_ticks: u64,
 }
 
-#[derive(Debug)]
-struct RunningTry {
-    origin: Origin,
-    id: AttemptId,
-    /// The `Try`'s number within its attempt.
-    number: u32,
-    long: Box<LongTry>,
-    /// Whether it only deletes, and began while writes were refused.
-    only_deletes: bool,
-}
-
 impl Group {
     /// Queues a `Try`. `is_after_queued` says that it must see the writes that are queued now.
     pub(crate) fn queue_try(
@@ -82,15 +67,19 @@ impl Group {
         ports: &mut impl Ports,
     ) {
         let &Step::Try { id, seed, options, exec } = step else { return };
-        if !self.raft.is_leader() {
-            return ports.reply(origin, Status::NotLeader(self.leader_hint()));
+        if !self.cx.raft.is_leader() {
+            return ports.reply(origin, Status::NotLeader(self.cx.leader_hint()));
         }
         self.hear_of(&[id]);
-        let is_sealed = self.is_sealed();
+        let is_sealed = self.cx.is_sealed();
         let tries = &mut self.transactions.tries;
         // A lane resends its requests after any failure, and a long `Try` must not start again each time.
-        let running =
-            tries.running.iter_mut().map(|running| ((running.id, running.number), &mut running.origin));
+        let running = self
+            .cx
+            .long
+            .running_try
+            .iter_mut()
+            .map(|running| ((running.id, running.number), &mut running.origin));
         let mut known = running.chain(
             tries
                 .waiting
@@ -99,10 +88,10 @@ impl Group {
         );
         if let Some((_, earlier)) = known.find(|(other, _)| *other == (id, options.number)) {
             ports.reply(std::mem::replace(earlier, origin), Status::Retry);
-        } else if tries.waiting_bytes > self.limits.queue_bytes || is_sealed {
+        } else if tries.waiting_bytes > self.cx.limits.queue_bytes || is_sealed {
             ports.reply(origin, Status::Busy);
         } else {
-            let after_batch = if is_after_queued { self.queue.last_batch() } else { 0 };
+            let after_batch = if is_after_queued { self.cx.writes.queue.last_batch() } else { 0 };
             tries.waiting_bytes += exec.len();
             tries.waiting.push_back(WaitingTry {
                 origin,
@@ -118,24 +107,12 @@ impl Group {
 
     /// Sets the error for transactions that would write to this partition; `None` admits them.
     pub(crate) fn refuse_tried_writes(&mut self, error: Option<&'static [u8]>) {
-        self.transactions.tries.write_refusal = error;
-    }
-
-    /// Whether the node accepts no writes.
-    #[inline]
-    pub(in crate::shard) fn refuses_writes(&self) -> bool {
-        self.transactions.tries.write_refusal.is_some()
+        self.cx.writes.refusal = error;
     }
 
     #[inline]
     pub(crate) fn has_waiting_tries(&self) -> bool {
         !self.transactions.tries.waiting.is_empty()
-    }
-
-    /// Whether a long `Try` has changed the store and not yet undone that.
-    #[inline]
-    pub(in crate::shard) fn is_trying(&self) -> bool {
-        self.transactions.tries.running.is_some()
     }
 
     /// Executes the waiting `Try` steps that can run now, and charges their work to `executed`.
@@ -144,7 +121,7 @@ impl Group {
         let mut answer = Vec::new();
         while executed.has_room() && self.can_try() {
             let is_ready = |waiting: &WaitingTry| {
-                self.is_batch_done(waiting.after_batch) && !ports.delays_tries(waiting.origin)
+                self.cx.writes.is_batch_done(waiting.after_batch) && !ports.delays_tries(waiting.origin)
             };
             let Some(position) = self.transactions.tries.waiting.iter().position(is_ready) else { return };
             if self.transactions.tries.waiting[position].options.moves_between_nodes
@@ -152,7 +129,7 @@ impl Group {
             {
                 self.transactions.tries.waiting[position].options.moves_between_nodes = false;
             }
-            let (tries, Machine::Partition(machine)) = (&mut self.transactions.tries, &mut self.machine)
+            let (tries, Machine::Partition(machine)) = (&mut self.transactions.tries, &mut self.cx.machine)
             else {
                 return;
             };
@@ -162,16 +139,20 @@ impl Group {
             };
             tries.waiting_bytes -= exec.len();
             answer.clear();
-            let only_deletes = tries.write_refusal.is_some() && only_deletes(&exec);
+            let only_deletes = self.cx.writes.refusal.is_some() && only_deletes(&exec);
             let (request, overlays) =
                 (TryRequest { id, seed, options, exec: &exec }, executed.overlays.get_or_insert_default());
-            match machine.dry_run(request, overlays, self.limits.turn_steps, &mut answer) {
+            match machine.dry_run(request, overlays, self.cx.limits.turn_steps, &mut answer) {
                 Some(long) => {
-                    tries.running =
+                    self.cx.long.running_try =
                         Some(RunningTry { origin, id, number: options.number, long, only_deletes })
                 }
-                None => ports
-                    .reply(origin, Status::Done(tries.refusal_of(&answer, only_deletes).unwrap_or(&answer))),
+                None => ports.reply(
+                    origin,
+                    Status::Done(
+                        refusal_of(self.cx.writes.refusal, &answer, only_deletes).unwrap_or(&answer),
+                    ),
+                ),
             }
             executed.count(TRY_STEPS + machine.store().take_spent() + answer.len() / BYTES_PER_STEP);
             // The hold now counts with the growth that its `Try` has found.
@@ -182,16 +163,16 @@ impl Group {
     /// Whether a `Try` may start. A new leader may not have applied the hold yet, and a long read may depend on the layout
     /// of the keys, which a rollback does not restore.
     fn can_try(&mut self) -> bool {
-        self.is_lease_usable()
-            && !self.holds_entries()
-            && self.long.turns.may_start_script
-            && !self.is_sealed()
+        self.cx.is_lease_usable()
+            && !self.cx.long.holds_entries()
+            && self.cx.long.turns.may_start_script
+            && !self.cx.is_sealed()
     }
 
     /// Runs one slice of the long `Try`. Returns whether it has ended.
     pub(in crate::shard) fn resume_try(&mut self, ports: &mut impl Ports) -> bool {
         let (Some(running), Machine::Partition(machine)) =
-            (&mut self.transactions.tries.running, &mut self.machine)
+            (&mut self.cx.long.running_try, &mut self.cx.machine)
         else {
             return false;
         };
@@ -199,20 +180,20 @@ impl Group {
         let RunningTry { origin, only_deletes, .. } = *running;
         ports.reply_owned(
             origin,
-            self.transactions.tries.refusal_of(&answer, only_deletes).map_or(answer, <[u8]>::to_vec),
+            refusal_of(self.cx.writes.refusal, &answer, only_deletes).map_or(answer, <[u8]>::to_vec),
         );
-        self.transactions.tries.running = None;
+        self.cx.long.running_try = None;
         self.update_account();
         true
     }
 
     /// Answers the waiting `Try` steps that this replica will not execute soon.
     pub(super) fn age_tries(&mut self, ticks: u64, ports: &mut impl Ports) {
-        if !self.raft.is_leader() {
+        if !self.cx.raft.is_leader() {
             return self.redirect_tries(ports);
         }
         // Two large transactions would otherwise make each other start again for ever.
-        let ticks = if self.is_trying() { 0 } else { ticks };
+        let ticks = if self.cx.long.is_trying() { 0 } else { ticks };
         let Tries { waiting, waiting_bytes, .. } = &mut self.transactions.tries;
         waiting.retain_mut(|waiting| {
             waiting.delay_ticks += if ports.delays_tries(waiting.origin) { 0 } else { ticks };
@@ -228,17 +209,17 @@ impl Group {
     fn redirect_tries(&mut self, ports: &mut impl Ports) {
         self.transactions.tries.waiting_bytes = 0;
         for waiting in std::mem::take(&mut self.transactions.tries.waiting) {
-            ports.reply(waiting.origin, Status::NotLeader(self.leader_hint()));
+            ports.reply(waiting.origin, Status::NotLeader(self.cx.leader_hint()));
         }
     }
 
-    pub(super) fn give_up_tries(&mut self, ports: &mut impl Ports) {
+    pub(super) fn give_up_tries(&mut self, running: Option<RunningTry>, ports: &mut impl Ports) {
         self.redirect_tries(ports);
-        if let Some(RunningTry { origin, long, .. }) = self.transactions.tries.running.take()
-            && let Machine::Partition(machine) = &mut self.machine
+        if let Some(RunningTry { origin, long, .. }) = running
+            && let Machine::Partition(machine) = &mut self.cx.machine
         {
             machine.abandon_dry_run(long);
-            ports.reply(origin, Status::NotLeader(self.leader_hint()));
+            ports.reply(origin, Status::NotLeader(self.cx.leader_hint()));
         }
     }
 }

@@ -31,9 +31,9 @@ impl Nodes {
         let mut partitions: Vec<Trio> = (0..PARTITIONS).map(|_| Trio::new()).collect();
         for (p, trio) in partitions.iter_mut().enumerate() {
             for (replica, group) in trio.groups.iter_mut().enumerate() {
-                group.id = GroupId(p as u16 + 1);
-                group.memory = Memory::new(1, group.id);
-                group.replicas.peers = (0..3).map(|n| (n as u64 + 1, node(p + n))).collect();
+                group.cx.id = GroupId(p as u16 + 1);
+                group.memory = Memory::new(1, group.cx.id);
+                group.cx.replicas.peers = (0..3).map(|n| (n as u64 + 1, node(p + n))).collect();
                 group.join_budget(&budgets[(p + replica) % 3]);
             }
         }
@@ -98,7 +98,7 @@ impl Nodes {
     fn answers(&mut self) -> Vec<String> {
         self.settle();
         for _ in 0..2_000 {
-            if self.partitions.iter().all(|trio| trio.groups[0].queue.is_empty()) {
+            if self.partitions.iter().all(|trio| trio.groups[0].cx.writes.queue.is_empty()) {
                 let replies = self.partitions.iter_mut().flat_map(|trio| trio.ports[0].replies.drain(..));
                 return replies.map(|(_, text)| text).collect();
             }
@@ -109,7 +109,8 @@ impl Nodes {
 
     /// Writes `count` new keys with values of `value_bytes` to the given partitions in turn, all at once.
     fn fill(&mut self, partitions: std::ops::Range<usize>, count: usize, value_bytes: usize) -> Vec<String> {
-        let (value, round) = (vec![b'v'; value_bytes], self.partitions[0].groups[0].queue.last_batch());
+        let (value, round) =
+            (vec![b'v'; value_bytes], self.partitions[0].groups[0].cx.writes.queue.last_batch());
         for (n, partition) in partitions.cycle().take(count).enumerate() {
             self.write(partition, Command::Set, &[format!("{round}-{n}").as_bytes(), &value]);
         }

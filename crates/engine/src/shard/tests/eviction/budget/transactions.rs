@@ -47,7 +47,7 @@ fn padding(attempt: u64, partition: usize, bytes: u64) -> Part {
 #[test]
 fn keys_that_expire_in_a_stuck_slot_are_not_proposed_and_hold_up_nothing() {
     let mut nodes = Nodes::new(Policy::NoEviction);
-    nodes.leader(0).limits.turn_steps = 8;
+    nodes.leader(0).cx.limits.turn_steps = 8;
     nodes.fill_one_slot(50, &[b"PX", b"100"]);
     nodes.write(0, Command::Set, &[b"free", b"v", b"PX", b"150"]);
     let stuck = Part::reading(1, 0, "held");
@@ -217,7 +217,7 @@ fn a_release_overtakes_the_writes_that_wait_for_its_room() {
     assert!(nodes.leader(0).has_writes_waiting_for_memory());
     nodes.end(&part, None);
     assert_eq!(nodes.answers(), ["+OK"]);
-    assert_eq!(nodes.leader(0).queue.bytes(), 0);
+    assert_eq!(nodes.leader(0).cx.writes.queue.bytes(), 0);
 }
 
 #[test]
