@@ -148,19 +148,6 @@ impl Context {
         self.replicas.node_of(replica)
     }
 
-    /// Whether this replica leads and is replicating to a learner that responds.
-    pub(super) fn is_seeding(&self) -> bool {
-        let learners = &self.raft.membership().learners;
-        self.raft.is_leader()
-            && !learners.is_empty()
-            && self.raft.followers().iter().any(|f| f.is_active && learners.contains(&f.replica))
-    }
-
-    /// Whether this replica is the preferred leader.
-    pub(super) fn is_preferred(&self) -> bool {
-        self.replicas.preferred == self.raft.replica()
-    }
-
     pub(super) fn send(&self, message: &Message, ports: &mut impl Ports) {
         if let Some(node) = self.node_of(message.to()) {
             ports.send(self.id, self.incarnation, node, message);

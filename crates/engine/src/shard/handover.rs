@@ -2,12 +2,11 @@
 //! when its node is slow, has a wrong clock, cannot write or is drained, or when another replica is preferred.
 
 use super::fitness::{Fitness, SlowPredecessors};
-use super::memory::Change;
 use super::raft::{Raft, TICK_MS};
-use super::{Access, Context, Group, Origin, Ports};
+use super::rank::campaign_rank;
+use super::{Access, Context, Group};
 use core::cmp::Reverse;
 use ringfort_cluster::meta::leaders::Tier;
-use ringfort_wire::request::Status;
 
 /// Longest that a former leader waits for its transferee to commit the entries that were in flight (2 s).
 const HANDED_OVER_TICKS: u64 = 2000 / TICK_MS;
@@ -44,12 +43,9 @@ impl Leadership {
         Self { tiers, ..Self::default() }
     }
 
-    pub(super) fn set_tiers(&mut self, tiers: Vec<(u64, Tier)>) {
+    pub(super) fn set_tiers(&mut self, cx: &mut Context, tiers: Vec<(u64, Tier)>) {
         self.tiers = tiers;
-    }
-
-    pub(super) fn tiers(&self) -> &[(u64, Tier)] {
-        &self.tiers
+        self.update_rank(cx);
     }
 
     /// Lets an operator's choice of a leader take effect, whatever this leader has concluded.
@@ -68,6 +64,11 @@ impl Leadership {
             self.slow_predecessors = SlowPredecessors::after(self.known_leader);
             std::mem::replace(&mut self.known_leader, leader)
         })
+    }
+
+    /// Whether this former leader still expects to apply the entries that were in flight at its transfer.
+    pub(super) fn has_handed_over(&self) -> bool {
+        self.handed_over_ticks != 0
     }
 
     /// Records that this replica has started or stopped leading.
@@ -109,6 +110,125 @@ impl Leadership {
     fn tier_of(&self, replica: u64) -> Tier {
         self.tiers.iter().find(|(other, _)| *other == replica).map(|(_, tier)| *tier).unwrap_or_default()
     }
+
+    /// Starts a leadership transfer to `replica`, or to the best follower if `None`. Returns whether one started.
+    ///
+    /// The transferee must be a voter that responds, needs no snapshot, and is close to the end of the log. No transfer
+    /// starts during a membership change, because a replica does not campaign until it has applied the change.
+    pub(super) fn transfer(&self, cx: &mut Context, replica: Option<u64>) -> bool {
+        self.transfer_to(cx, |_, _, transferee| replica.is_none_or(|replica| transferee == replica))
+    }
+
+    /// Starts a transfer from a leader that is not fit to a follower that is better off.
+    pub(super) fn transfer_to_fitter(&mut self, cx: &mut Context) {
+        if !cx.raft.fitness().can_write() && !cx.long.is_lagging(&cx.raft) {
+            self.transfer_unless_recent(cx, |_, raft, transferee| raft.fitness_of(transferee).can_write());
+        } else if cx.long.is_lagging(&cx.raft)
+            || self.stalled_ticks > STALLED_TICKS
+            || cx.raft.fitness() == Fitness::WrongClock
+        {
+            self.transfer_to_healthy(cx);
+        } else if !(1..=REPORT_TICKS).contains(&self.stalled_ticks)
+            && !self.is_recovering
+            && self.slow_predecessors.allows_another_move()
+        {
+            self.transfer_unless_recent(cx, |leadership, raft, transferee| {
+                raft.fitness_of(transferee) == Fitness::Fit
+                    && !leadership.slow_predecessors.contains(transferee)
+                    && !leadership.is_drained(transferee)
+            });
+        }
+    }
+
+    /// Starts a transfer to a follower whose disk is known to be neither full nor stalling.
+    pub(super) fn transfer_to_healthy(&mut self, cx: &mut Context) {
+        self.transfer_unless_recent(cx, |_, raft, transferee| raft.fitness_of(transferee) >= Fitness::Slow);
+    }
+
+    /// Starts a transfer, unless the last attempt is too recent. A lagging leader does not wait for a possible membership
+    /// change to end: it has applied nothing of its term, and will not soon.
+    fn transfer_unless_recent(
+        &mut self,
+        cx: &mut Context,
+        is_transferee: impl Fn(&Self, &Raft, u64) -> bool,
+    ) {
+        if self.retry_ticks == 0
+            && (cx.long.is_lagging(&cx.raft) || !cx.raft.is_changing())
+            && self.transfer_now(cx, is_transferee)
+        {
+            self.retry_ticks = cx.limits.return_ticks;
+        }
+    }
+
+    /// Starts a transfer because this leader must leave the group. `transferee` has the longest log.
+    pub(super) fn transfer_to_leave(&mut self, cx: &mut Context, transferee: u64) {
+        // Alternate between the preferred replica and the most up-to-date one, because the preferred one may be
+        // unable to write. Writes stall during a transfer, so attempts are spaced out.
+        if self.retry_ticks == 0 {
+            let is_first =
+                self.hand_overs.is_multiple_of(2) && self.transfer(cx, Some(cx.replicas.preferred));
+            if is_first || self.transfer(cx, Some(transferee)) {
+                self.hand_overs += 1;
+                self.retry_ticks = cx.limits.return_ticks;
+            }
+        }
+    }
+
+    /// Starts a transfer to a follower that `is_transferee` accepts, unless the membership is changing.
+    fn transfer_to(&self, cx: &mut Context, is_transferee: impl Fn(&Self, &Raft, u64) -> bool) -> bool {
+        !cx.raft.is_changing() && self.transfer_now(cx, is_transferee)
+    }
+
+    /// Starts a transfer to the best follower that `is_transferee` accepts. Prefers the best grade of fitness, then the lowest
+    /// tier, then the longest log.
+    fn transfer_now(&self, cx: &mut Context, is_transferee: impl Fn(&Self, &Raft, u64) -> bool) -> bool {
+        if !cx.raft.is_leader() || cx.raft.is_transferring() {
+            return false;
+        }
+        let target = cx
+            .raft
+            .followers()
+            .into_iter()
+            .filter(|f| cx.could_lead(f) && cx.raft.fitness_of(f.replica) != Fitness::Starting)
+            .filter(|f| is_transferee(self, &cx.raft, f.replica))
+            .max_by_key(|f| {
+                (cx.raft.fitness_of(f.replica).grade(), Reverse(self.tier_of(f.replica)), f.match_index)
+            });
+        let Some(target) = target else { return false };
+        // The transferee's election bypasses the voters' timers, and may succeed arbitrarily late. So give up the lease
+        // for the rest of the term.
+        cx.lease.void(cx.raft.term());
+        cx.raft.transfer_leader(target.replica);
+        cx.transferee = Some(target.replica);
+        true
+    }
+
+    /// A transfer within a tier gains nothing, and two replicas would repeat it for ever.
+    fn transfer_to_lower_tier(&self, cx: &mut Context) -> bool {
+        let own = self.tier_of(cx.raft.replica());
+        let peers = cx.replicas.peers.iter().map(|(replica, _)| *replica);
+        let lower: Vec<u64> = peers.filter(|replica| self.tier_of(*replica) < own).collect();
+        self.transfer_back(cx, |transferee| lower.contains(&transferee))
+    }
+
+    /// Starts a transfer, but not to a less fit replica, which would have to pass leadership on again, nor to a bad disk.
+    fn transfer_back(&self, cx: &mut Context, is_transferee: impl Fn(u64) -> bool) -> bool {
+        let (own, is_drained) = (cx.raft.fitness(), self.is_drained(cx.raft.replica()));
+        let needed = if is_drained { own.min(Fitness::NearlySlow) } else { own.max(Fitness::Slow) };
+        self.transfer_to(cx, |leadership, raft, transferee| {
+            is_transferee(transferee)
+                && raft.fitness_of(transferee) >= needed
+                && (is_drained || !leadership.slow_predecessors.contains(transferee))
+        })
+    }
+
+    /// Passes the ranks of this replica and of its leader to the election timer.
+    pub(super) fn update_rank(&self, cx: &mut Context) {
+        let (replicas, leader) = (&cx.replicas, self.known_leader());
+        let of_leader = campaign_rank(cx.id, &replicas.wanted, replicas.preferred, &self.tiers, leader);
+        cx.raft.set_rank_among(replicas.rank, replicas.wanted.len());
+        cx.raft.set_leader_rank(of_leader);
+    }
 }
 
 impl Group {
@@ -139,7 +259,7 @@ impl Group {
     /// The transferee must be a voter that responds, needs no snapshot, and is close to the end of the log. No transfer
     /// starts during a membership change, because a replica does not campaign until it has applied the change.
     pub fn transfer(&mut self, replica: Option<u64>) -> bool {
-        self.transfer_to(|_, transferee| replica.is_none_or(|replica| transferee == replica))
+        self.leadership.transfer(&mut self.cx, replica)
     }
 
     /// Starts a transfer to any eligible follower, for a leader that must stop. Returns whether one started.
@@ -152,7 +272,7 @@ impl Group {
         for follower in self.cx.raft.followers().iter().filter(|follower| follower.is_replicating) {
             self.cx.raft.send_commit(follower.replica);
         }
-        self.transfer_now(|_, _| true)
+        self.leadership.transfer_now(&mut self.cx, |_, _, _| true)
     }
 
     /// Like [`Group::hand_over`], for a leader that cannot write its log. It stays if its followers may be no better off: an
@@ -160,7 +280,9 @@ impl Group {
     pub(crate) fn hand_over_from_full_disk(&mut self) -> bool {
         // If the followers have committed what this replica cannot store, they can write, and it can serve no read.
         let is_behind = self.cx.raft.applied_index() < self.cx.raft.commit_index();
-        self.transfer_now(|group, transferee| group.cx.raft.fitness_of(transferee).can_write() || is_behind)
+        self.leadership.transfer_now(&mut self.cx, |_, raft, transferee| {
+            raft.fitness_of(transferee).can_write() || is_behind
+        })
     }
 
     /// Keeps a leader from transferring because of its disk for the next `ticks`.
@@ -168,103 +290,18 @@ impl Group {
         self.leadership.retry_ticks = self.leadership.retry_ticks.max(ticks);
     }
 
-    /// Starts a transfer from a leader that is not fit to a follower that is better off.
-    pub(super) fn transfer_to_fitter(&mut self) {
-        if !self.cx.raft.fitness().can_write() && !self.cx.long.is_lagging(&self.cx.raft) {
-            self.transfer_unless_recent(|group, transferee| group.cx.raft.fitness_of(transferee).can_write());
-        } else if self.cx.long.is_lagging(&self.cx.raft)
-            || self.leadership.stalled_ticks > STALLED_TICKS
-            || self.cx.raft.fitness() == Fitness::WrongClock
-        {
-            self.transfer_to_healthy();
-        } else if !(1..=REPORT_TICKS).contains(&self.leadership.stalled_ticks)
-            && !self.leadership.is_recovering
-            && self.leadership.slow_predecessors.allows_another_move()
-        {
-            self.transfer_unless_recent(|group, transferee| {
-                group.cx.raft.fitness_of(transferee) == Fitness::Fit
-                    && !group.leadership.slow_predecessors.contains(transferee)
-                    && !group.leadership.is_drained(transferee)
-            });
-        }
-    }
-
-    /// Starts a transfer to a follower whose disk is known to be neither full nor stalling.
-    pub(super) fn transfer_to_healthy(&mut self) {
-        self.transfer_unless_recent(|group, transferee| {
-            group.cx.raft.fitness_of(transferee) >= Fitness::Slow
-        });
-    }
-
-    /// Starts a transfer, unless the last attempt is too recent. A lagging leader does not wait for a possible membership
-    /// change to end: it has applied nothing of its term, and will not soon.
-    fn transfer_unless_recent(&mut self, is_transferee: impl Fn(&Self, u64) -> bool) {
-        if self.leadership.retry_ticks == 0
-            && (self.cx.long.is_lagging(&self.cx.raft) || !self.cx.raft.is_changing())
-            && self.transfer_now(is_transferee)
-        {
-            self.leadership.retry_ticks = self.cx.limits.return_ticks;
-        }
-    }
-
-    /// Starts a transfer because this leader must leave the group. `transferee` has the longest log.
-    pub(super) fn transfer_to_leave(&mut self, transferee: u64) {
-        // Alternate between the preferred replica and the most up-to-date one, because the preferred one may be
-        // unable to write. Writes stall during a transfer, so attempts are spaced out.
-        if self.leadership.retry_ticks == 0 {
-            let is_first = self.leadership.hand_overs.is_multiple_of(2)
-                && self.transfer(Some(self.cx.replicas.preferred));
-            if is_first || self.transfer(Some(transferee)) {
-                self.leadership.hand_overs += 1;
-                self.leadership.retry_ticks = self.cx.limits.return_ticks;
-            }
-        }
-    }
-
-    /// Starts a transfer to a follower that `is_transferee` accepts, unless the membership is changing.
-    fn transfer_to(&mut self, is_transferee: impl Fn(&Self, u64) -> bool) -> bool {
-        !self.cx.raft.is_changing() && self.transfer_now(is_transferee)
-    }
-
-    /// Starts a transfer to the best follower that `is_transferee` accepts. Prefers the best grade of fitness, then the lowest
-    /// tier, then the longest log.
-    fn transfer_now(&mut self, is_transferee: impl Fn(&Self, u64) -> bool) -> bool {
-        if !self.cx.raft.is_leader() || self.cx.raft.is_transferring() {
-            return false;
-        }
-        let target = self
-            .cx
-            .raft
-            .followers()
-            .into_iter()
-            .filter(|f| self.cx.could_lead(f) && self.cx.raft.fitness_of(f.replica) != Fitness::Starting)
-            .filter(|f| is_transferee(self, f.replica))
-            .max_by_key(|f| {
-                (
-                    self.cx.raft.fitness_of(f.replica).grade(),
-                    Reverse(self.leadership.tier_of(f.replica)),
-                    f.match_index,
-                )
-            });
-        let Some(target) = target else { return false };
-        // The transferee's election bypasses the voters' timers, and may succeed arbitrarily late. So give up the lease
-        // for the rest of the term.
-        self.cx.lease.void(self.cx.raft.term());
-        self.cx.raft.transfer_leader(target.replica);
-        self.cx.transferee = Some(target.replica);
-        true
-    }
-
     /// Returns leadership to the preferred replica. If that one cannot lead, transfers to a replica of a lower tier
     /// instead, such as any other if this node is drained. Returns whether a transfer started.
     pub(crate) fn transfer_to_preferred(&mut self) -> bool {
         let preferred = self.cx.replicas.preferred;
-        let begins = !self.cx.is_preferred()
-            && self.leadership.led_ticks >= crate::failpoint::limit("return_ticks", self.cx.limits.return_ticks)
+        let return_ticks = || crate::failpoint::limit("return_ticks", self.cx.limits.return_ticks);
+        let begins = !self.is_preferred()
+            && self.leadership.led_ticks >= return_ticks()
             && self.cx.is_lease_usable()
             // The next leader would have to restart the catch-up of a learner.
-            && (!self.cx.is_seeding() || self.leadership.is_drained(self.cx.raft.replica()))
-            && (self.transfer_back(|transferee| transferee == preferred) || self.transfer_to_lower_tier());
+            && (!self.is_seeding() || self.leadership.is_drained(self.cx.raft.replica()))
+            && (self.leadership.transfer_back(&mut self.cx, |transferee| transferee == preferred)
+                || self.leadership.transfer_to_lower_tier(&mut self.cx));
         if begins {
             // Writes stall until the transfer ends. Back off, so that a transferee with a full disk, which can never
             // catch up, does not stall them constantly.
@@ -273,57 +310,11 @@ impl Group {
         begins
     }
 
-    /// A transfer within a tier gains nothing, and two replicas would repeat it for ever.
-    fn transfer_to_lower_tier(&mut self) -> bool {
-        let own = self.leadership.tier_of(self.cx.raft.replica());
-        let peers = self.cx.replicas.peers.iter().map(|(replica, _)| *replica);
-        let lower: Vec<u64> = peers.filter(|replica| self.leadership.tier_of(*replica) < own).collect();
-        self.transfer_back(|transferee| lower.contains(&transferee))
-    }
-
-    /// Starts a transfer, but not to a less fit replica, which would have to pass leadership on again, nor to a bad disk.
-    fn transfer_back(&mut self, is_transferee: impl Fn(u64) -> bool) -> bool {
-        let (own, is_drained) = (self.cx.raft.fitness(), self.leadership.is_drained(self.cx.raft.replica()));
-        let needed = if is_drained { own.min(Fitness::NearlySlow) } else { own.max(Fitness::Slow) };
-        self.transfer_to(|group, transferee| {
-            is_transferee(transferee)
-                && group.cx.raft.fitness_of(transferee) >= needed
-                && (is_drained || !group.leadership.slow_predecessors.contains(transferee))
-        })
-    }
-
     /// Whether this replica can execute a command, or name the node that does.
     #[inline]
     pub(crate) fn can_serve_or_redirect(&self, access: Access) -> bool {
         self.cx.raft.is_leader()
             || !self.cx.leader_hint().is_empty()
             || access == Access::ReadReplica && self.leadership.known_leader != 0
-    }
-
-    /// Answers `Retry` to the writes of a past term, which may or may not commit under the next leader. Returns the changes
-    /// of their entries.
-    ///
-    /// A client of the node's own port cannot retry safely. So after a transfer, whose target has the whole log, its write
-    /// stays in flight until this replica applies it.
-    #[cold]
-    pub(super) fn give_up_proposals(&mut self, ports: &mut impl Ports) -> Vec<Change> {
-        // Entries that are committed and only wait to be applied are still answered, whoever leads.
-        let held =
-            self.cx.writes.inflight.partition_point(|inflight| inflight.index <= self.cx.long.last_held());
-        let has_handed_over = self.leadership.handed_over_ticks != 0;
-        let stays = |origin: &Origin| {
-            has_handed_over && matches!(origin, Origin::Client { .. } | Origin::Gather { .. })
-        };
-        let mut changes = Vec::new();
-        for mut entry in self.cx.writes.inflight.split_off(held) {
-            for origin in entry.origins.iter_mut().filter(|origin| !stays(origin)) {
-                ports.reply(std::mem::replace(origin, Origin::None), Status::Retry);
-            }
-            changes.push(std::mem::take(&mut entry.change));
-            if entry.origins.iter().any(stays) {
-                self.cx.writes.inflight.push_back(entry);
-            }
-        }
-        changes
     }
 }

@@ -453,8 +453,7 @@ impl Group {
 
     /// Sets the tier of each replica, until the next call of [`Self::set_replicas`].
     pub(crate) fn set_tiers(&mut self, tiers: Vec<(u64, Tier)>) {
-        self.leadership.set_tiers(tiers);
-        self.update_rank();
+        self.leadership.set_tiers(&mut self.cx, tiers);
     }
 
     /// On the leader, takes the next step towards the membership that the map wants, and returns that step. See
@@ -481,7 +480,7 @@ impl Group {
                 }
                 Err(_) => return Step::Wait,
             },
-            Step::Transfer(transferee) => self.transfer_to_leave(*transferee),
+            Step::Transfer(transferee) => self.leadership.transfer_to_leave(&mut self.cx, *transferee),
             // Report a result only once a majority knows that the last change is committed.
             Step::Done | Step::Lacking(_) if !self.cx.raft.settle() => return Step::Wait,
             Step::Done | Step::Lacking(_) | Step::Wait => {}
@@ -495,9 +494,12 @@ impl Group {
         !members.is_joint() && self.cx.replicas.turned_epoch <= members.epoch && self.cx.raft.settle()
     }
 
-    #[inline]
+    /// Whether this replica leads and is replicating to a learner that responds.
     pub(crate) fn is_seeding(&self) -> bool {
-        self.cx.is_seeding()
+        let learners = &self.cx.raft.membership().learners;
+        self.cx.raft.is_leader()
+            && !learners.is_empty()
+            && self.cx.raft.followers().iter().any(|f| f.is_active && learners.contains(&f.replica))
     }
 
     /// Whether this replica would answer a read under its lease at `now`.
@@ -541,14 +543,14 @@ impl Group {
         self.cx.raft.is_leader() && self.cx.lease.covers_node(now.boot_us)
     }
 
-    #[inline]
+    /// Whether this replica is the preferred leader.
     pub(crate) fn is_preferred(&self) -> bool {
-        self.cx.is_preferred()
+        self.cx.replicas.preferred == self.cx.raft.replica()
     }
 
     /// Whether the group has never had a leader and this replica should be the first.
     pub(crate) fn awaits_first_leader(&self) -> bool {
-        self.cx.is_preferred() && (self.cx.raft.term() == 0 || self.is_new_child())
+        self.is_preferred() && (self.cx.raft.term() == 0 || self.is_new_child())
     }
 
     /// Drains the proposal times (µs) of the entries that this leader has applied since the last call.
@@ -585,7 +587,7 @@ impl Group {
         self.leadership.tick(ticks, &self.cx.raft);
         // A leader that is slow or cannot write holds up the whole group, so it tries to transfer leadership.
         if !self.cx.raft.fitness().is_fit() && self.cx.raft.is_leader() {
-            self.transfer_to_fitter();
+            self.leadership.transfer_to_fitter(&mut self.cx);
         }
         if self.leadership.age_transfer(&mut self.cx, ticks) {
             self.give_up_proposals(ports);
@@ -701,7 +703,7 @@ impl Group {
         if let Some(previous) = self.cx.raft.leader().and_then(|leader| self.leadership.follow(leader)) {
             self.cx.transferee = None;
             self.cx.counters.leader_changes += u64::from(previous != 0);
-            self.update_rank();
+            self.leadership.update_rank(&mut self.cx);
             // The previous leader will not answer this follower's pending ReadIndex requests.
             self.reads.forget_inflight_rounds();
         }

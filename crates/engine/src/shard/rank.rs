@@ -1,19 +1,7 @@
 //! The order in which the voters of a group campaign.
 
-use super::Group;
 use ringfort_cluster::meta::leaders::Tier;
 use ringfort_wire::GroupId;
-
-impl Group {
-    /// Passes the ranks of this replica and of its leader to the election timer.
-    pub(super) fn update_rank(&mut self) {
-        let (replicas, leader) = (&self.cx.replicas, self.leadership.known_leader());
-        let of_leader =
-            campaign_rank(self.cx.id, &replicas.wanted, replicas.preferred, self.leadership.tiers(), leader);
-        self.cx.raft.set_rank_among(replicas.rank, replicas.wanted.len());
-        self.cx.raft.set_leader_rank(of_leader);
-    }
-}
 
 /// A replica's position in the order in which a group's voters campaign.
 ///

@@ -469,4 +469,31 @@ impl Group {
             }
         }
     }
+
+    /// Answers `Retry` to the writes of a past term, which may or may not commit under the next leader. Returns the changes
+    /// of their entries.
+    ///
+    /// A client of the node's own port cannot retry safely. So after a transfer, whose target has the whole log, its write
+    /// stays in flight until this replica applies it.
+    #[cold]
+    pub(super) fn give_up_proposals(&mut self, ports: &mut impl Ports) -> Vec<Change> {
+        // Entries that are committed and only wait to be applied are still answered, whoever leads.
+        let held =
+            self.cx.writes.inflight.partition_point(|inflight| inflight.index <= self.cx.long.last_held());
+        let has_handed_over = self.leadership.has_handed_over();
+        let stays = |origin: &Origin| {
+            has_handed_over && matches!(origin, Origin::Client { .. } | Origin::Gather { .. })
+        };
+        let mut changes = Vec::new();
+        for mut entry in self.cx.writes.inflight.split_off(held) {
+            for origin in entry.origins.iter_mut().filter(|origin| !stays(origin)) {
+                ports.reply(std::mem::replace(origin, Origin::None), Status::Retry);
+            }
+            changes.push(std::mem::take(&mut entry.change));
+            if entry.origins.iter().any(stays) {
+                self.cx.writes.inflight.push_back(entry);
+            }
+        }
+        changes
+    }
 }

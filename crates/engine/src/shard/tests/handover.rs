@@ -187,6 +187,6 @@ fn a_slow_leader_gives_up_its_lease_before_it_hands_over() {
     leader.cx.lease.confirm(term, 1);
     assert!(leader.cx.lease.covers(term, 2));
     leader.set_fitness(Fitness::Slow);
-    leader.transfer_to_fitter();
+    leader.leadership.transfer_to_fitter(&mut leader.cx);
     assert!(leader.raft().is_transferring() && !leader.cx.lease.covers(term, 2));
 }

@@ -157,7 +157,7 @@ impl Group {
     pub(crate) fn finisher_answered(&mut self, request: FinisherRequest, answer: Option<StepAnswer<'_>>) {
         // The other partition may have a leader that only this node cannot reach, so let another replica try.
         if answer.is_none() && self.has_transactions() {
-            self.transfer_to_healthy();
+            self.leadership.transfer_to_healthy(&mut self.cx);
         }
         let (FinisherRequest { to, id, kind }, finisher) = (request, &mut self.transactions.finisher);
         let retry = Retry::after_silence(finisher.now_ms);
