@@ -16,10 +16,11 @@
 //! does not make expiry behind, and no write waits for it.
 //! None of this is replicated state: a new leader starts with no debt.
 
-use super::memory::{Change, evicting, growth_max, rough_growth};
+use super::memory::{Change, Memory, evicting, growth_max, rough_growth};
 use super::raft::TICK_MS;
+use super::time::Floor;
 use super::write_queue::Batch;
-use super::{Group, Machine};
+use super::{Context, Group, Machine};
 use crate::clock::Now;
 use ringfort_store::{ExpiredKey, Store};
 use ringfort_wire::distributed::UNSHARDED_SLOT;
@@ -64,118 +65,87 @@ pub(super) struct Deletions {
     pub(super) holds_writes: bool,
 }
 
-impl Group {
-    /// Requests a small batch of deletions in the next entry, if any key may have expired.
-    pub fn expire(&mut self, now: Now) {
-        self.cx.follow_time(now);
-        if self.cx.raft.is_leader() && self.expired_time_ms(now).is_some() {
-            self.expiry.allowed = self.expiry.allowed.max(self.small_batch_len());
-        } else {
-            // Writes may wait for keys that only a `Try` had created. No entry would end that wait.
-            self.expiry.held_at = None;
-        }
-    }
-
+impl Expiry {
     /// Like [`Group::expire`], between two of its calls. Building the next entry checks whether any key has expired.
-    pub(super) fn request_expiry_search(&mut self) {
-        if self.cx.store().is_some_and(|store| store.may_have_expired(u64::MAX)) {
-            self.expiry.allowed = self.expiry.allowed.max(self.small_batch_len());
+    pub(super) fn request_search(&mut self, cx: &Context) {
+        if cx.store().is_some_and(|store| store.may_have_expired(u64::MAX)) {
+            self.allowed = self.allowed.max(small_batch_len(cx));
         }
     }
 
     /// Whether the last search left expired keys over.
-    pub(super) fn is_expiry_behind(&self) -> bool {
-        self.expiry.behind_since.is_some()
-    }
-
-    /// Whether expiry is behind, and its next batch waits only for [`Group::allow_expiry_batch`].
-    #[inline]
-    pub(crate) fn wants_expiry_batch(&self) -> bool {
-        self.expiry.behind_since.is_some() && self.expiry.allowed < self.full_batch_len() && self.can_search()
-    }
-
-    /// Lets the next entry have a full batch of deletions.
-    pub(crate) fn allow_expiry_batch(&mut self) {
-        self.expiry.allowed = self.full_batch_len();
+    pub(super) fn is_behind(&self) -> bool {
+        self.behind_since.is_some()
     }
 
     /// Whether queued writes wait because many expired keys must be deleted first.
-    pub(crate) fn has_writes_behind_expiry(&self) -> bool {
-        self.expiry.behind_since.is_some() && self.expiry.held_at.is_some()
+    pub(super) fn has_writes_behind_expiry(&self) -> bool {
+        self.behind_since.is_some() && self.held_at.is_some()
     }
 
     /// Whether the oldest queued writes had to wait, and nothing has been applied since.
     #[inline]
-    pub(super) fn are_writes_held(&self) -> bool {
-        self.expiry.held_at.is_some_and(|index| index == self.cx.raft.applied_index())
+    pub(super) fn are_writes_held(&self, cx: &Context) -> bool {
+        self.held_at.is_some_and(|index| index == cx.raft.applied_index())
     }
 
     /// Whether a search was asked for and can be made now.
     #[inline]
-    pub(super) fn has_expiry_search_to_do(&self) -> bool {
-        self.expiry.allowed != 0 && self.can_search()
+    pub(super) fn has_search_to_do(&self, cx: &Context) -> bool {
+        self.allowed != 0 && self.can_search(cx)
     }
 
     /// Chooses the deletions that start the next entry, records them in `change`, and decides whether the oldest queued
     /// writes may follow them. Returns `None` if nothing has expired.
     #[inline]
-    pub(super) fn prepare_expiry(&mut self, now: Now, change: &mut Change) -> Option<Deletions> {
-        if self.cx.is_time_ahead(now)
-            && let Some(deletions) = self.prepare_return(now, change)
+    pub(super) fn prepare(
+        &mut self,
+        cx: &mut Context,
+        memory: &mut Memory,
+        now: Now,
+        change: &mut Change,
+    ) -> Option<Deletions> {
+        if cx.is_time_ahead(now)
+            && let Some(deletions) = self.prepare_return(cx, memory, now, change)
         {
             return Some(deletions);
         }
-        let Some(now_ms) = self.expired_time_ms(now) else {
-            self.expiry = Expiry::default();
+        let Some(now_ms) = expired_time_ms(cx, now) else {
+            *self = Self::default();
             return None;
         };
-        let builder = self.search(now_ms, change);
+        let builder = self.search(cx, memory, now_ms, change);
         let holds_writes =
-            self.cx.writes.queue.front().is_some_and(|writes| self.must_wait(writes, now_ms, change));
-        self.expiry.held_at = holds_writes.then(|| self.cx.raft.applied_index());
+            cx.writes.queue.front().is_some_and(|writes| self.must_wait(cx, memory, writes, now_ms, change));
+        self.held_at = holds_writes.then(|| cx.raft.applied_index());
         Some(Deletions { builder, holds_writes })
     }
 
     /// Makes the queued writes wait, and lets the operations of `builder` go alone.
-    pub(super) fn hold_writes_behind(&mut self, builder: EntryBuilder) -> Deletions {
-        self.expiry.held_at = Some(self.cx.raft.applied_index());
+    fn hold_writes_behind(&mut self, cx: &Context, builder: EntryBuilder) -> Deletions {
+        self.held_at = Some(cx.raft.applied_index());
         Deletions { builder, holds_writes: true }
-    }
-
-    /// Whether `writes`, together with large writes in flight, may exceed the quota. They must then wait until those
-    /// are applied, whose keys may already have expired but cannot be found by a search yet.
-    #[inline]
-    pub(super) fn awaits_large_writes(&self, writes: &Batch) -> bool {
-        let Some(store) = self.cx.store().filter(|_| !self.cx.writes.inflight.is_empty()) else {
-            return false;
-        };
-        let (quota, bytes) = (self.quota_bytes(), self.bytes_after_inflight(store));
-        quota != 0
-            && bytes - store.logical_bytes() > quota / UNSEEN_PARTS_PER_QUOTA
-            && bytes + rough_growth(writes.builder.bytes_len() as u64) > quota
-    }
-
-    /// The partition's time, if a key or field may have expired by then.
-    #[inline]
-    fn expired_time_ms(&self, now: Now) -> Option<u64> {
-        let Machine::Partition(machine) = &self.cx.machine else { return None };
-        let now_ms = self.cx.time_ms(now);
-        machine.store().may_have_expired(now_ms).then_some(now_ms)
     }
 
     /// Whether a search is possible now. It would find the keys of a batch in flight again, and must not see a partly
     /// applied entry.
-    fn can_search(&self) -> bool {
-        self.expiry.batch_index <= self.cx.raft.applied_index() && !self.cx.long.is_busy()
+    fn can_search(&self, cx: &Context) -> bool {
+        self.batch_index <= cx.raft.applied_index() && !cx.long.is_busy()
     }
 
     /// Searches for a batch if one is allowed or the next writes need one, and returns its operations.
-    pub(super) fn search(&mut self, now_ms: u64, change: &mut Change) -> EntryBuilder {
+    fn search(
+        &mut self,
+        cx: &Context,
+        memory: &mut Memory,
+        now_ms: u64,
+        change: &mut Change,
+    ) -> EntryBuilder {
         let mut builder = EntryBuilder::default();
-        let (true, Machine::Partition(machine)) = (self.can_search(), &self.cx.machine) else {
+        let (true, Machine::Partition(machine)) = (self.can_search(cx), &cx.machine) else {
             return builder;
         };
-        let len = std::mem::take(&mut self.expiry.allowed).max(self.batch_len_for_writes());
+        let len = std::mem::take(&mut self.allowed).max(self.batch_len_for_writes(cx, memory));
         if len == 0 {
             return builder;
         }
@@ -188,14 +158,13 @@ impl Group {
             }
             queues => store.expired_batch_beside_holds(now_ms, len, &|slot| queues.oldest_grant_ms(slot)),
         };
-        self.expiry.searched_ms = now_ms;
-        self.expiry.behind_since =
-            batch.has_more.then(|| self.expiry.behind_since.unwrap_or_else(|| balance(store)));
+        self.searched_ms = now_ms;
+        self.behind_since = batch.has_more.then(|| self.behind_since.unwrap_or_else(|| balance(store)));
         if !batch.keys.is_empty() {
-            self.expiry.batch_index = self.cx.raft.last_index() + 1;
+            self.batch_index = cx.raft.last_index() + 1;
         }
         if evicting(machine).is_some() {
-            self.memory.exclude(&batch.keys, change);
+            memory.exclude(&batch.keys, change);
         }
         (change.freed, change.is_measured) = (batch.freed_bytes, true);
         batch.keys.iter().for_each(|key| push_expire(&mut builder, key));
@@ -203,88 +172,149 @@ impl Group {
     }
 
     /// Size of the deletion batch that accompanies the oldest queued writes when the quota is near; otherwise 0.
-    fn batch_len_for_writes(&self) -> usize {
+    fn batch_len_for_writes(&self, cx: &Context, memory: &Memory) -> usize {
         // Writes that wait behind a backlog have already had their batch. Another would bypass the worker's limit on
         // full batches.
-        let writes = self.cx.writes.queue.front().filter(|_| !self.has_writes_behind_expiry());
-        writes.filter(|writes| self.is_quota_near(writes)).map_or(0, |writes| {
-            (self.small_batch_len() + DELETIONS_PER_EXPIRY * writes.origins.len()).min(self.full_batch_len())
+        let writes = cx.writes.queue.front().filter(|_| !self.has_writes_behind_expiry());
+        writes.filter(|writes| is_quota_near(cx, memory, writes)).map_or(0, |writes| {
+            (small_batch_len(cx) + DELETIONS_PER_EXPIRY * writes.origins.len()).min(full_batch_len(cx))
         })
     }
 
     /// Whether `writes` must wait for more deletions than those in `change`.
-    fn must_wait(&self, writes: &Batch, now_ms: u64, change: &mut Change) -> bool {
-        let Some(store) = self.cx.store() else { return false };
-        match self.expiry.behind_since {
-            Some(start) if balance(store) - start > self.full_batch_len() as i64 => return true,
+    fn must_wait(
+        &self,
+        cx: &Context,
+        memory: &Memory,
+        writes: &Batch,
+        now_ms: u64,
+        change: &mut Change,
+    ) -> bool {
+        let Some(store) = cx.store() else { return false };
+        match self.behind_since {
+            Some(start) if balance(store) - start > full_batch_len(cx) as i64 => return true,
             Some(_) => {}
-            None if now_ms <= self.expiry.searched_ms + SEARCH_VALID_MS => return false,
-            None if !self.is_quota_near(writes) => return false,
+            None if now_ms <= self.searched_ms + SEARCH_VALID_MS => return false,
+            None if !is_quota_near(cx, memory, writes) => return false,
             None => {}
         }
-        let quota = self.quota_bytes();
+        let quota = memory.quota_bytes(cx);
         if quota == 0 {
             return false;
         }
         let growth = growth_max(store, writes.builder.ops().flatten());
         change.expected_growth = growth.bytes + if growth.has_scripts { script_growth(quota) } else { 0 };
-        self.bytes_after_inflight(store) + change.expected_growth > quota.saturating_add(change.freed)
-    }
-
-    /// A cheap estimate of whether `writes` may exceed the quota. It errs towards `true`.
-    fn is_quota_near(&self, writes: &Batch) -> bool {
-        let Machine::Partition(machine) = &self.cx.machine else { return false };
-        let (store, quota) = (machine.store(), self.quota_bytes());
-        let growth = rough_growth(writes.builder.bytes_len() as u64) + script_growth(quota);
-        // Under eviction the answer is always yes: it makes room for all that a command can add, and a short COPY can
-        // add any amount.
-        evicting(machine).is_some() || quota != 0 && self.bytes_after_inflight(store) + growth > quota
-    }
-
-    /// The logical bytes once the writes in flight are applied, ignoring what those entries delete.
-    fn bytes_after_inflight(&self, store: &Store) -> u64 {
-        store.logical_bytes()
-            + self.cx.writes.inflight.iter().map(|entry| entry.change.estimated_growth()).sum::<u64>()
-    }
-
-    /// Size of a full batch. It scales with the slices of long commands, so that the simulator's small limits make
-    /// expiry fall behind too.
-    fn full_batch_len(&self) -> usize {
-        self.cx.limits.turn_steps.saturating_mul(2).clamp(2, FULL_BATCH_MAX)
-    }
-
-    fn small_batch_len(&self) -> usize {
-        self.full_batch_len().div_ceil(SMALL_BATCHES_PER_FULL)
+        bytes_after_inflight(cx, store) + change.expected_growth > quota.saturating_add(change.freed)
     }
 
     /// Chooses the next entry of a partition whose time is ahead: deletions, the return, or nothing yet. Returns `None` if
     /// the log time needs no return.
     #[cold]
-    pub(super) fn prepare_return(&mut self, now: Now, change: &mut Change) -> Option<Deletions> {
-        let log_time_ms = self.cx.log_time_ms();
-        let may_have_expired =
-            |group: &Self| group.store().is_some_and(|it| it.may_have_expired(log_time_ms));
+    fn prepare_return(
+        &mut self,
+        cx: &mut Context,
+        memory: &mut Memory,
+        now: Now,
+        change: &mut Change,
+    ) -> Option<Deletions> {
+        let log_time_ms = cx.log_time_ms();
+        let may_have_expired = |cx: &Context| cx.store().is_some_and(|it| it.may_have_expired(log_time_ms));
         let mut builder = EntryBuilder::default();
-        if self.cx.raft.is_own_term_applied() && may_have_expired(self) {
-            self.request_expiry_search();
-            builder = self.search(log_time_ms, change);
+        if cx.raft.is_own_term_applied() && may_have_expired(cx) {
+            self.request_search(cx);
+            builder = self.search(cx, memory, log_time_ms, change);
         } else {
-            self.expiry = Expiry::default();
+            *self = Self::default();
         }
         // An entry in flight could still raise the log time, or create a key that has expired by then.
-        let is_settled = self.cx.raft.is_own_term_applied()
-            && self.cx.writes.inflight.is_empty()
-            && !self.cx.long.is_busy();
-        if is_settled && builder.is_empty() && !may_have_expired(self) {
-            self.cx.floor = super::time::Floor::NONE;
-            if !self.cx.is_time_ahead(now) {
+        let is_settled = cx.raft.is_own_term_applied() && cx.writes.inflight.is_empty() && !cx.long.is_busy();
+        if is_settled && builder.is_empty() && !may_have_expired(cx) {
+            cx.floor = Floor::NONE;
+            if !cx.is_time_ahead(now) {
                 return None;
             }
             let op = Op { kind: OpKind::TimeReturn, database: 0, session: 0, seq: 0, acked: 0, body: &[] };
             builder.push(&op);
         }
-        Some(self.hold_writes_behind(builder))
+        Some(self.hold_writes_behind(cx, builder))
     }
+}
+
+impl Group {
+    /// Requests a small batch of deletions in the next entry, if any key may have expired.
+    pub fn expire(&mut self, now: Now) {
+        self.cx.follow_time(now);
+        if self.cx.raft.is_leader() && expired_time_ms(&self.cx, now).is_some() {
+            self.expiry.allowed = self.expiry.allowed.max(small_batch_len(&self.cx));
+        } else {
+            // Writes may wait for keys that only a `Try` had created. No entry would end that wait.
+            self.expiry.held_at = None;
+        }
+    }
+
+    /// Whether expiry is behind, and its next batch waits only for [`Group::allow_expiry_batch`].
+    #[inline]
+    pub(crate) fn wants_expiry_batch(&self) -> bool {
+        self.expiry.behind_since.is_some()
+            && self.expiry.allowed < full_batch_len(&self.cx)
+            && self.expiry.can_search(&self.cx)
+    }
+
+    /// Lets the next entry have a full batch of deletions.
+    pub(crate) fn allow_expiry_batch(&mut self) {
+        self.expiry.allowed = full_batch_len(&self.cx);
+    }
+
+    pub(crate) fn has_writes_behind_expiry(&self) -> bool {
+        self.expiry.has_writes_behind_expiry()
+    }
+}
+
+/// Whether `writes`, together with large writes in flight, may exceed the quota. They must then wait until those
+/// are applied, whose keys may already have expired but cannot be found by a search yet.
+#[inline]
+pub(super) fn awaits_large_writes(cx: &Context, memory: &Memory, writes: &Batch) -> bool {
+    let Some(store) = cx.store().filter(|_| !cx.writes.inflight.is_empty()) else {
+        return false;
+    };
+    let (quota, bytes) = (memory.quota_bytes(cx), bytes_after_inflight(cx, store));
+    quota != 0
+        && bytes - store.logical_bytes() > quota / UNSEEN_PARTS_PER_QUOTA
+        && bytes + rough_growth(writes.builder.bytes_len() as u64) > quota
+}
+
+/// The partition's time, if a key or field may have expired by then.
+#[inline]
+fn expired_time_ms(cx: &Context, now: Now) -> Option<u64> {
+    let machine = cx.partition()?;
+    let now_ms = cx.time_ms(now);
+    machine.store().may_have_expired(now_ms).then_some(now_ms)
+}
+
+/// A cheap estimate of whether `writes` may exceed the quota. It errs towards `true`.
+fn is_quota_near(cx: &Context, memory: &Memory, writes: &Batch) -> bool {
+    let Machine::Partition(machine) = &cx.machine else { return false };
+    let (store, quota) = (machine.store(), memory.quota_bytes(cx));
+    let growth = rough_growth(writes.builder.bytes_len() as u64) + script_growth(quota);
+    // Under eviction the answer is always yes: it makes room for all that a command can add, and a short COPY can
+    // add any amount.
+    evicting(machine).is_some() || quota != 0 && bytes_after_inflight(cx, store) + growth > quota
+}
+
+/// The logical bytes once the writes in flight are applied, ignoring what those entries delete.
+fn bytes_after_inflight(cx: &Context, store: &Store) -> u64 {
+    store.logical_bytes()
+        + cx.writes.inflight.iter().map(|entry| entry.change.estimated_growth()).sum::<u64>()
+}
+
+/// Size of a full batch. It scales with the slices of long commands, so that the simulator's small limits make
+/// expiry fall behind too.
+fn full_batch_len(cx: &Context) -> usize {
+    cx.limits.turn_steps.saturating_mul(2).clamp(2, FULL_BATCH_MAX)
+}
+
+fn small_batch_len(cx: &Context) -> usize {
+    full_batch_len(cx).div_ceil(SMALL_BATCHES_PER_FULL)
 }
 
 /// Appends the conditional deletion of a key, or of some fields of a hash.

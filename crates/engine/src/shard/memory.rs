@@ -18,13 +18,14 @@ mod eviction;
 pub mod resident;
 mod room;
 
+use super::expiry::awaits_large_writes;
 use super::machine::distributed::GROWTH_BYTES_MAX;
 use super::machine::out_of_memory::has_loose_bound;
 use super::machine::{PartitionMachine, parse};
 use super::write_queue::Batch;
 use super::{Context, ENTRY_BYTES, Group, Machine, OPS_MAX};
 use admission::Admission;
-use budget::Account;
+use budget::{Account, Budget};
 use eviction::{Hand, Shortage};
 use ringfort_resp::Command;
 use ringfort_store::{BloomDefaults, Evictor, ExpiredKey, MemoryLimit, Policy, Store, Thresholds};
@@ -39,6 +40,7 @@ use ringfort_wire::transaction::Commands;
 use ringfort_wire::{ClusterMap, GroupId};
 use room::Reports;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 /// Most writes per entry under an evicting policy, so that the leader looks at the room again in time.
 const WRITES_MAX: usize = OPS_MAX / 3;
@@ -52,15 +54,13 @@ const ENTRY_BYTES_MIN: u64 = 256;
 pub(super) struct Memory {
     evictor: Evictor,
     /// Nothing is proposed until this index is applied, because only then can the keys that it writes be evicted.
-    pub(super) await_index: u64,
+    await_index: u64,
     /// The limit is not proposed again until this batch is applied.
     limit_after_batch: u64,
-    /// Keys that this node evicted as a leader.
-    pub(super) evicted_keys: u64,
     /// The replica's part of its node's budget; `None` in the meta group.
     account: Option<Account>,
     reports: Reports,
-    pub(super) admission: Admission,
+    admission: Admission,
     shortage: Shortage,
     hand: Hand,
 }
@@ -149,7 +149,6 @@ impl Memory {
             evictor: Evictor::new(seed),
             await_index: 0,
             limit_after_batch: 0,
-            evicted_keys: 0,
             account: None,
             reports: Reports::default(),
             admission: Admission::default(),
@@ -163,9 +162,82 @@ impl Memory {
         change.victims.extend(keys.iter().map(|key| self.evictor.exclude(key.name())));
     }
 
+    /// Whether the oldest queued writes wait for room or for the window.
+    #[inline]
+    pub(super) fn holds_writes(&self) -> bool {
+        self.admission.is_held
+    }
+
+    /// Whether nothing may be proposed until more entries are applied.
+    #[inline]
+    pub(super) fn awaits_entries(&self, cx: &Context) -> bool {
+        self.await_index > cx.raft.applied_index()
+    }
+
     /// Releases the victims of an entry that was applied or lost.
     pub(super) fn forget(&mut self, change: &Change) {
         change.victims.iter().for_each(|hash| self.evictor.forget(*hash));
+    }
+
+    /// The limit that this leader has proposed last under a budget, unless all its entries are applied.
+    fn limit_in_flight(&self, cx: &Context) -> Option<MemoryLimit> {
+        self.admission.logged.filter(|_| !cx.writes.inflight.is_empty())
+    }
+
+    /// The growth, in logical bytes, that each entry in flight may have without further accounting.
+    pub(super) fn usual_entry_growth(&self, cx: &Context) -> u64 {
+        let bytes = entry_bounds(cx).0 as u64;
+        self.budget().map_or(bytes, |settings| settings.small().min(bytes))
+    }
+
+    /// Makes room for `batch`, and records its growth in `change`.
+    ///
+    /// # Errors
+    /// Returns the batch unchanged if it must wait.
+    fn make_room(&mut self, cx: &mut Context, batch: Batch, change: &mut Change) -> Result<Batch, Batch> {
+        match self.budget() {
+            Some(settings) => self.admit(cx, &settings, batch, change),
+            None => Ok(batch),
+        }
+    }
+
+    /// Resets the state of a leader term that has ended. `changes` are those of its lost entries.
+    pub(super) fn reset_for_new_term(&mut self, changes: impl Iterator<Item = Change>) {
+        self.stop_holding();
+        (self.await_index, self.limit_after_batch) = (0, 0);
+        (self.admission, self.shortage) = Default::default();
+        self.hand.stop();
+        changes.for_each(|change| self.forget(&change));
+    }
+
+    /// Dequeues the oldest writes, preceded by the operations that make room for them. `deletions` is the number of
+    /// operations already in the entry. Returns `None` if no writes are queued, or they must wait.
+    #[inline]
+    pub(super) fn take_writes(
+        &mut self,
+        cx: &mut Context,
+        deletions: usize,
+        change: &mut Change,
+    ) -> Option<Batch> {
+        let has_credit = self.spend_credit(cx.writes.queue.front()?);
+        if !has_credit && awaits_large_writes(cx, self, cx.writes.queue.front()?) {
+            // Any deletions go alone as the next entry. Wait for that entry too, because no new expiry search starts
+            // while it is in flight.
+            self.await_index = cx.raft.last_index() + u64::from(deletions != 0);
+            return None;
+        }
+        let batch = cx.writes.queue.pop_front()?;
+        let bytes = batch.builder.bytes_len();
+        match if has_credit { Ok(batch) } else { self.make_room(cx, batch, change) } {
+            Ok(batch) => {
+                change.written_bytes = bytes as u64;
+                Some(batch)
+            }
+            Err(batch) => {
+                cx.writes.queue.put_back(0, batch);
+                None
+            }
+        }
     }
 }
 
@@ -174,12 +246,12 @@ impl Group {
     pub(crate) fn follow_limit(&mut self, limit: &MemoryLimit) {
         let Machine::Partition(machine) = &self.cx.machine else { return };
         let logged = *machine.store().limit();
-        if let Some(settings) = self.budget() {
+        if let Some(settings) = self.memory.budget() {
             // Writes on credit bring no limit, and the credit may stem from a larger budget.
-            self.check_credit();
+            self.memory.check_credit(&self.cx);
             // Other writes bring the limit that they need, so only an idle partition needs an entry for new settings.
             let is_idle = self.cx.writes.queue.is_empty()
-                && self.limit_in_flight().is_none_or(|it| !settings.are_in(&it));
+                && self.memory.limit_in_flight(&self.cx).is_none_or(|it| !settings.are_in(&it));
             if !settings.are_in(&logged) && is_idle && self.cx.raft.is_leader() {
                 self.cx.writes.queue.start_batch();
             }
@@ -198,50 +270,36 @@ impl Group {
 
     /// Whether the settings of `limit` are in force, and no entry of this leader is about to replace them.
     pub(crate) fn has_applied_limit(&self, limit: &MemoryLimit) -> bool {
-        let budget = self.budget();
+        let budget = self.memory.budget();
         let is_wanted =
             |logged: MemoryLimit| budget.map_or(logged == *limit, |settings| settings.are_in(&logged));
         self.cx.store().is_none_or(|store| is_wanted(*store.limit()))
-            && self.limit_in_flight().is_none_or(is_wanted)
+            && self.memory.limit_in_flight(&self.cx).is_none_or(is_wanted)
             && self.cx.writes.is_batch_done(self.memory.limit_after_batch)
-    }
-
-    /// The limit that this leader has proposed last under a budget, unless all its entries are applied.
-    fn limit_in_flight(&self) -> Option<MemoryLimit> {
-        self.memory.admission.logged.filter(|_| !self.cx.writes.inflight.is_empty())
     }
 
     /// Keys that this replica evicted while it led.
     #[cfg(test)]
     pub(crate) fn evicted_keys(&self) -> u64 {
-        self.memory.evicted_keys
+        self.cx.counters.evicted_keys
     }
 
-    /// The growth, in logical bytes, that each entry in flight may have without further accounting.
-    pub(super) fn usual_entry_growth(&self) -> u64 {
-        let bytes = entry_bounds(&self.cx).0 as u64;
-        self.budget().map_or(bytes, |settings| settings.small().min(bytes))
-    }
-
-    /// Makes room for `batch`, and records its growth in `change`.
-    ///
-    /// # Errors
-    /// Returns the batch unchanged if it must wait.
-    pub(super) fn make_room(&mut self, batch: Batch, change: &mut Change) -> Result<Batch, Batch> {
-        match self.budget() {
-            Some(settings) => self.admit(&settings, batch, change),
-            None => Ok(batch),
+    /// Makes a partition's replica count towards the budget of its node.
+    pub(crate) fn join_budget(&mut self, budget: &Rc<Budget>) {
+        if matches!(self.cx.machine, Machine::Partition(_)) {
+            self.memory.account = Some(Account::new(Rc::clone(budget), self.cx.id));
+            self.memory.update_account(&mut self.cx);
         }
     }
 
-    /// Resets the state of a leader term that has ended. `changes` are those of its lost entries.
-    pub(super) fn reset_memory_for_new_term(&mut self, changes: impl Iterator<Item = Change>) {
-        self.stop_holding();
-        let memory = &mut self.memory;
-        (memory.await_index, memory.limit_after_batch) = (0, 0);
-        (memory.admission, memory.shortage) = Default::default();
-        memory.hand.stop();
-        changes.for_each(|change| memory.forget(&change));
+    /// Lets writes that wait for memory try again.
+    pub(crate) fn retry_held_writes(&mut self) {
+        self.memory.admission.is_held = false;
+    }
+
+    /// Whether queued writes wait for room, or for the window.
+    pub(crate) fn has_writes_waiting_for_memory(&self) -> bool {
+        self.memory.admission.is_held || self.memory.admission.was_held
     }
 }
 

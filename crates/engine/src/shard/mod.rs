@@ -579,7 +579,7 @@ impl Group {
         self.cx.raft.tick(if self.has_unsent_vote() { 0 } else { ticks }, is_beat);
         self.cx.long.tick(ticks, ports);
         self.age_script(ticks);
-        self.tick_memory(ticks);
+        self.memory.tick(&mut self.cx, &mut self.expiry, ticks);
         if self.has_transactions() {
             self.age_transactions(ticks, ports);
         }
@@ -626,7 +626,7 @@ impl Group {
             self.cx.raft.step(message);
             // The response is built when it is sent, so it already counts the entries that have just arrived.
             if let Some((replica, is_response, figure)) = report {
-                self.take_report(replica, is_response, figure);
+                self.memory.take_report(&mut self.cx, replica, is_response, figure);
             }
             self.send_heartbeats(ports);
         }
@@ -716,7 +716,7 @@ impl Group {
             self.reads.forget_rounds();
             self.leadership.change_term(has_handed_over);
             let changes = self.give_up_proposals(ports);
-            self.reset_memory_for_new_term(changes.into_iter());
+            self.memory.reset_for_new_term(changes.into_iter());
         }
     }
 

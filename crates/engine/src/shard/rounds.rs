@@ -42,7 +42,7 @@ impl Group {
         let is_handled = (is_response || !self.cx.long.is_backlog_full(&self.cx.limits))
             && self.cx.raft.step_fast(message);
         if is_handled {
-            self.take_report(message.from, is_response, message.memory_figure);
+            self.memory.take_report(&mut self.cx, message.from, is_response, message.memory_figure);
         }
         is_handled
     }

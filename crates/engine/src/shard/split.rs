@@ -184,7 +184,7 @@ impl Group {
         let step = self.due_seal_step()?;
         if self.cx.is_sealed() {
             // A new leader may have proposed a limit before it met the seal, and must not take that for applied.
-            self.reset_memory_for_new_term(std::iter::empty());
+            self.memory.reset_for_new_term(std::iter::empty());
             self.cx.writes.acceptance = None;
         }
         let mut batch = Batch {

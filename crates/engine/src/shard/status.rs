@@ -83,8 +83,11 @@ impl Group {
             keys: store.map_or(0, |s| s.len() as u64),
             expires: store.map_or(0, |s| s.expires_len() as u64),
             bytes: store.map_or(0, |s| s.logical_bytes()),
-            limit: MemoryLimit { quota_bytes: self.share_bytes().unwrap_or(limit.quota_bytes), ..limit },
-            evicted_keys: self.memory.evicted_keys,
+            limit: MemoryLimit {
+                quota_bytes: self.memory.share_bytes().unwrap_or(limit.quota_bytes),
+                ..limit
+            },
+            evicted_keys: self.cx.counters.evicted_keys,
             followers: self.follower_statuses(),
             membership: self.cx.raft.membership().clone(),
         }
@@ -99,7 +102,6 @@ impl Group {
             evicted_misses,
             expired_keys: self.expired.keys,
             expired_fields: self.expired.fields,
-            evicted_keys: self.memory.evicted_keys,
             ..self.cx.counters
         }
     }

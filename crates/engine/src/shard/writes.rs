@@ -173,13 +173,13 @@ impl Group {
             return self.has_seal_work();
         }
         (!self.cx.writes.queue.is_empty()
-            && (!self.are_writes_held() && !self.memory.admission.is_held
+            && (!self.expiry.are_writes_held(&self.cx) && !self.memory.holds_writes()
                 || self.may_have_overtaking_steps())
-            || self.has_expiry_search_to_do()
-            || self.has_keys_to_examine())
+            || self.expiry.has_search_to_do(&self.cx)
+            || self.memory.has_keys_to_examine(&self.cx))
             && (self.cx.writes.inflight.len() < self.cx.limits.inflight_entries
                 || self.has_room_for_small_entry())
-            && self.memory.await_index <= self.cx.raft.applied_index()
+            && !self.memory.awaits_entries(&self.cx)
             && self.cx.raft.is_leader()
             && !self.cx.raft.is_transferring()
     }
@@ -196,7 +196,7 @@ impl Group {
         (is_distant || self.cx.writes.has_queued_acceptable_write())
             && self.cx.writes.inflight.len() < INFLIGHT_FACTOR * usual
             && self.cx.writes.growth_in_flight()
-                < (usual as u64).saturating_sub(1) * self.usual_entry_growth()
+                < (usual as u64).saturating_sub(1) * self.memory.usual_entry_growth(&self.cx)
     }
 
     /// Like [`Group::propose`], unless `admits` refuses the bytes of the queued writes.
@@ -273,7 +273,7 @@ impl Group {
             }
             // The next entry of any partition on this node must see the growth, and the append message carries it.
             if is_measured {
-                self.update_account();
+                self.memory.update_account(&mut self.cx);
             }
             if is_fast {
                 self.replicate(ports);
@@ -287,20 +287,24 @@ impl Group {
     fn next_entry(&mut self, now: Now) -> Option<(Batch, Change)> {
         self.cx.writes.queue.limit_front(entry_bounds(&self.cx));
         let mut change = Change::default();
-        let deletions = self.prepare_expiry(now, &mut change);
+        let deletions = self.expiry.prepare(&mut self.cx, &mut self.memory, now, &mut change);
         // Expired keys go first, so this partition evicts nothing while it has any.
-        if self.has_keys_to_examine()
+        if self.memory.has_keys_to_examine(&self.cx)
             && deletions.as_ref().is_none_or(|deletions| deletions.builder.is_empty())
-            && let Some(evictions) = self.take_evictions()
+            && let Some(evictions) = self.memory.take_evictions(&self.cx, &self.expiry)
         {
             return Some(evictions);
         }
         let Some(deletions) = deletions else {
-            let batch = self.take_writes(0, &mut change)?;
+            let batch = self.memory.take_writes(&mut self.cx, 0, &mut change)?;
             return Some((batch, change));
         };
         let Deletions { mut builder, holds_writes } = deletions;
-        let writes = if holds_writes { None } else { self.take_writes(builder.len(), &mut change) };
+        let writes = if holds_writes {
+            None
+        } else {
+            self.memory.take_writes(&mut self.cx, builder.len(), &mut change)
+        };
         if builder.is_empty() {
             return Some((writes?, change));
         }
@@ -312,31 +316,6 @@ impl Group {
         let origins = std::iter::repeat_n(Origin::None, builder.len()).chain(writes.origins).collect();
         builder.append(&writes.builder);
         Some((Batch { number: writes.number, builder, origins }, change))
-    }
-
-    /// Dequeues the oldest writes, preceded by the operations that make room for them. `deletions` is the number of
-    /// operations already in the entry. Returns `None` if no writes are queued, or they must wait.
-    #[inline]
-    fn take_writes(&mut self, deletions: usize, change: &mut Change) -> Option<Batch> {
-        let has_credit = self.memory.admission.spend_credit(self.cx.writes.queue.front()?);
-        if !has_credit && self.awaits_large_writes(self.cx.writes.queue.front()?) {
-            // Any deletions go alone as the next entry. Wait for that entry too, because no new expiry search starts
-            // while it is in flight.
-            self.memory.await_index = self.cx.raft.last_index() + u64::from(deletions != 0);
-            return None;
-        }
-        let batch = self.cx.writes.queue.pop_front()?;
-        let bytes = batch.builder.bytes_len();
-        match if has_credit { Ok(batch) } else { self.make_room(batch, change) } {
-            Ok(batch) => {
-                change.written_bytes = bytes as u64;
-                Some(batch)
-            }
-            Err(batch) => {
-                self.cx.writes.queue.put_back(0, batch);
-                None
-            }
-        }
     }
 
     /// Whether entries are proposed and not yet applied.
@@ -430,7 +409,7 @@ impl Group {
         // Only the proposer counts commits, evictions, expiries and lookups, so that each is counted once per cluster.
         if is_own {
             self.cx.counters.transaction_commits += commits;
-            self.memory.evicted_keys += self.cx.machine.evicted_keys() - evicted_before;
+            self.cx.counters.evicted_keys += self.cx.machine.evicted_keys() - evicted_before;
             self.expired.add_change(expired_before, ExpiredCounts::of(self.cx.store()));
         } else {
             self.cx.restore_lookups(lookups);
@@ -446,7 +425,7 @@ impl Group {
             self.cx.times.answer_entry(&own);
             self.memory.forget(&own.change);
             if own.change.is_measured {
-                self.measured_entry_applied(&own.change);
+                self.memory.measured_entry_applied(&mut self.cx, &own.change);
             }
             self.cx.writes.queue.reuse_origins(own.origins);
         }

@@ -5,11 +5,12 @@
 //! partitions then turn together, like the hand of one cache.
 //! So a partition that is written grows at the expense of the others, and a large key that is in use stays.
 
-use super::Change;
 use super::budget::{Account, Settings};
+use super::{Change, Memory};
+use crate::shard::expiry::Expiry;
 use crate::shard::raft::TICK_MS;
 use crate::shard::write_queue::Batch;
-use crate::shard::{ENTRY_BYTES, Group, Machine, Origin};
+use crate::shard::{Context, ENTRY_BYTES, Origin};
 use ringfort_store::{Evictor, HandMove, Policy, Victim};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 
@@ -40,7 +41,7 @@ const REPORT_WAIT_TICKS: u64 = 200 / TICK_MS;
 
 /// How far a leader's clock hand is to move.
 #[derive(Debug, Default)]
-pub(in crate::shard) struct Hand {
+pub(super) struct Hand {
     /// What is left of this tick's move.
     due: HandMove,
     /// The bytes that the node is to free by the next move.
@@ -109,52 +110,50 @@ impl Shortage {
     }
 }
 
-impl Group {
+impl Memory {
     /// Publishes this replica's size. On a leader, also lets held writes try again and decides how far to move the hand.
-    pub(in crate::shard) fn tick_memory(&mut self, ticks: u64) {
+    pub(in crate::shard) fn tick(&mut self, cx: &mut Context, expiry: &mut Expiry, ticks: u64) {
         self.age_reports(ticks);
-        self.correct_account();
-        self.publish_evictable();
-        let (settings, evicted_keys) = (self.budget(), self.cx.machine.evicted_keys());
-        let Some(account) = &mut self.memory.account else { return };
+        self.correct_account(cx);
+        self.publish_evictable(cx);
+        let (settings, evicted_keys) = (self.budget(), cx.machine.evicted_keys());
+        let Some(account) = &mut self.account else { return };
         let (evicted_keys, bytes) = (account.exchange_evicted_keys(evicted_keys), account.bytes());
-        self.tick_admission(ticks, settings.is_some());
-        let room = self.capacity().bytes - bytes.cast_signed();
-        self.check_credit();
-        let Some(settings) = settings.filter(|_| self.cx.raft.is_leader()) else { return };
-        self.memory.shortage.tick(ticks, &settings, room, evicted_keys);
-        self.memory.hand.idle_ticks += ticks;
-        let lack = settings.headroom().cast_signed() - self.room_for_eviction();
+        self.tick_admission(cx, ticks, settings.is_some());
+        let room = self.capacity(cx).bytes - bytes.cast_signed();
+        self.check_credit(cx);
+        let Some(settings) = settings.filter(|_| cx.raft.is_leader()) else { return };
+        self.shortage.tick(ticks, &settings, room, evicted_keys);
+        self.hand.idle_ticks += ticks;
+        let lack = settings.headroom().cast_signed() - self.room_for_eviction(cx);
         if 0 < lack {
             // Expired keys are deleted at every tick now, so that few are left when another partition evicts or refuses.
-            self.request_expiry_search();
-            self.plan_move(&settings, lack.cast_unsigned(), bytes, ticks);
+            expiry.request_search(cx);
+            self.plan_move(cx, &settings, lack.cast_unsigned(), bytes, ticks);
         }
     }
 
     /// Publishes this replica's part of the mean size by which all hands of the node judge a key.
-    fn publish_evictable(&mut self) {
+    fn publish_evictable(&mut self, cx: &Context) {
         // Under a volatile policy only the hand measures the keys, and a former leader's figure would be outdated.
-        let store = self.cx.store().filter(|store| {
-            store.evicts_by_use() && (self.cx.raft.is_leader() || !store.limit().policy.is_volatile())
+        let store = cx.store().filter(|store| {
+            store.evicts_by_use() && (cx.raft.is_leader() || !store.limit().policy.is_volatile())
         });
         let (keys, mean_bytes) = store
-            .and_then(|store| {
-                Some((store.evictable_len(), store.mean_evictable_bytes(&self.memory.evictor)?))
-            })
+            .and_then(|store| Some((store.evictable_len(), store.mean_evictable_bytes(&self.evictor)?)))
             .unwrap_or_default();
-        self.memory.account.iter_mut().for_each(|account| account.set_evictable(keys as u64, mean_bytes));
+        self.account.iter_mut().for_each(|account| account.set_evictable(keys as u64, mean_bytes));
     }
 
-    fn plan_move(&mut self, settings: &Settings, lack: u64, bytes: u64, ticks: u64) {
-        let Some(store) = self.cx.store() else { return };
+    fn plan_move(&mut self, cx: &Context, settings: &Settings, lack: u64, bytes: u64, ticks: u64) {
+        let Some(store) = cx.store() else { return };
         let (keys, speed) =
             (store.evictable_len() as u128, if store.evicts_by_use() { HAND_SPEED } else { 1 });
         // Under a volatile policy the hand also reads the keys that it skips.
         let tick_keys = (speed * TICK_KEYS_MAX * keys / store.len().max(1) as u128).max(TICK_KEYS_MAX);
-        let (hand, shortage) = (&mut self.memory.hand, &self.memory.shortage);
+        let (hand, shortage) = (&mut self.hand, &self.shortage);
         // Until the last evictions are committed, the other leaders' may not have arrived either.
-        if !settings.limit.policy.evicts() || self.cx.raft.applied_index() < hand.entry_index {
+        if !settings.limit.policy.evicts() || cx.raft.applied_index() < hand.entry_index {
             return;
         }
         // Slow moves go by the mean lack. Otherwise a worker that always moves just after another would evict less.
@@ -171,7 +170,7 @@ impl Group {
         let most = ENTRY_KEYS_MAX as u128 + tick_keys * bytes / node_bytes;
         // A turn over millions of keys takes seconds, which writes cannot wait for.
         let is_behind = lack > u128::from(settings.headroom()) && keys > most * u128::from(MOVE_RATIO_MIN);
-        let mean_bytes = self.memory.account.as_ref().map_or(0, Account::mean_evictable_bytes);
+        let mean_bytes = self.account.as_ref().map_or(0, Account::mean_evictable_bytes);
         hand.due = HandMove {
             keys: (parts / u128::from(ONE_KEY)).min(most) as usize,
             // Partitions of small keys make up for one whose large keys are in use.
@@ -187,41 +186,46 @@ impl Group {
 
     /// Whether the hand is to move, and its last evictions are applied.
     #[inline]
-    pub(in crate::shard) fn has_keys_to_examine(&self) -> bool {
-        let hand = &self.memory.hand;
+    pub(in crate::shard) fn has_keys_to_examine(&self, cx: &Context) -> bool {
+        let hand = &self.hand;
         hand.due.keys != 0
             && hand.due.bytes != 0
-            && hand.entry_index <= self.cx.raft.applied_index()
-            && !self.cx.long.is_busy()
+            && hand.entry_index <= cx.raft.applied_index()
+            && !cx.long.is_busy()
     }
 
     /// Moves the hand, and returns an entry that evicts the unused keys; `None` if there were none.
     #[cold]
-    pub(in crate::shard) fn take_evictions(&mut self) -> Option<(Batch, Change)> {
-        let room = self.room_for_eviction();
+    pub(in crate::shard) fn take_evictions(
+        &mut self,
+        cx: &Context,
+        expiry: &Expiry,
+    ) -> Option<(Batch, Change)> {
+        let room = self.room_for_eviction(cx);
         // A move goes on a little beyond the headroom, or the partitions that come last would always be spared.
         let is_lacking = |settings: Settings| {
             settings.limit.policy.evicts() && room < 2 * settings.headroom().cast_signed()
         };
-        let may_evict = self.budget().is_some_and(is_lacking) && !self.is_expiry_behind();
-        let (memory, Machine::Partition(machine)) = (&mut self.memory, &self.cx.machine) else { return None };
-        let due = &mut memory.hand.due;
+        let may_evict = self.budget().is_some_and(is_lacking) && !expiry.is_behind();
+        let machine = cx.partition()?;
+        let due = &mut self.hand.due;
         if !may_evict {
             due.keys = 0;
             return None;
         }
-        memory.evictor.spare_slots(machine.queues().held_slots());
-        let victims = machine.store().move_hand(&mut memory.evictor, due, ENTRY_KEYS_MAX);
+
+        self.evictor.spare_slots(machine.queues().held_slots());
+        let victims = machine.store().move_hand(&mut self.evictor, due, ENTRY_KEYS_MAX);
         if victims.is_empty() {
             return None;
         }
         let (mut builder, mut change) = (EntryBuilder::default(), Change::default());
-        push_evictions(&victims, &mut memory.evictor, &mut builder, &mut change);
+        push_evictions(&victims, &mut self.evictor, &mut builder, &mut change);
         change.add_no_writes();
         change.is_measured = true;
-        memory.hand.entry_index = self.cx.raft.last_index() + 1;
+        self.hand.entry_index = cx.raft.last_index() + 1;
         let origins = vec![Origin::None; builder.len()];
-        Some((Batch { number: self.cx.writes.queue.next_batch(), builder, origins }, change))
+        Some((Batch { number: cx.writes.queue.next_batch(), builder, origins }, change))
     }
 }
 

@@ -7,12 +7,12 @@
 //!
 //! None of this is replicated state, and nothing has to be rebuilt after a failover.
 
-use super::budget::{Account, Budget, Settings};
-use super::rough_growth;
+use super::budget::{Account, Settings};
+use super::{Memory, rough_growth};
+use crate::shard::machine::PartitionMachine;
 use crate::shard::raft::TICK_MS;
 use crate::shard::writes::Inflight;
-use crate::shard::{Group, Machine};
-use std::rc::Rc;
+use crate::shard::{Context, Machine};
 
 /// Ticks for which a figure from another replica is trusted (1 s). That is longer than a failover.
 const REPORT_TICKS: u64 = 1000 / TICK_MS;
@@ -62,57 +62,29 @@ impl Settings {
     }
 }
 
-impl Group {
-    /// Makes a partition's replica count towards the budget of its node.
-    pub(crate) fn join_budget(&mut self, budget: &Rc<Budget>) {
-        if matches!(self.cx.machine, Machine::Partition(_)) {
-            self.memory.account = Some(Account::new(Rc::clone(budget), self.cx.id));
-            self.update_account();
-        }
-    }
-
+impl Memory {
     /// The node's settings; `None` without a limit.
     pub(super) fn budget(&self) -> Option<Settings> {
-        self.memory.account.as_ref().map(Account::settings).filter(|settings| settings.bytes != 0)
-    }
-
-    /// The partition's logical bytes, without the changes of a script or transaction that may still be undone.
-    pub(super) fn settled_bytes(&self) -> u64 {
-        match &self.cx.machine {
-            Machine::Partition(machine) => machine.settled_bytes(),
-            Machine::Meta(_) => 0,
-        }
-    }
-
-    /// The partition's logical bytes once this leader's entries in flight are applied, and the transactions
-    /// and writes that hold or await its slots have run.
-    pub(super) fn projected_bytes(&self) -> u64 {
-        let Machine::Partition(machine) = &self.cx.machine else { return 0 };
-        let (mut bytes, mut freed) = (machine.claimed_bytes(self.cx.long.turns.is_stopped()), 0);
-        for change in self.cx.writes.inflight.iter().map(|entry| &entry.change) {
-            bytes += change.growth.unwrap_or_else(|| rough_growth(change.written_bytes));
-            freed += change.freed;
-        }
-        bytes.saturating_sub(freed).min(PROJECTED_BYTES_MAX)
+        self.account.as_ref().map(Account::settings).filter(|settings| settings.bytes != 0)
     }
 
     /// How much the partition can hold, as far as writes are concerned.
-    pub(super) fn capacity(&self) -> Capacity {
-        self.capacity_beside(Account::other_bytes)
+    pub(super) fn capacity(&self, cx: &Context) -> Capacity {
+        self.capacity_beside(cx, Account::other_bytes)
     }
 
     /// The room that eviction goes by. Unlike writes, it ignores the replicas whose sizes may be outdated.
-    pub(super) fn room_for_eviction(&self) -> i64 {
-        self.capacity_beside(Account::other_current_bytes).bytes - self.projected_bytes().cast_signed()
+    pub(super) fn room_for_eviction(&self, cx: &Context) -> i64 {
+        self.capacity_beside(cx, Account::other_current_bytes).bytes - projected_bytes(cx).cast_signed()
     }
 
-    fn capacity_beside(&self, other_bytes: impl Fn(&Account) -> u64) -> Capacity {
-        let replica = self.cx.raft.replica();
-        let Some(account) = &self.memory.account else { return Capacity { bytes: i64::MAX, replica } };
+    fn capacity_beside(&self, cx: &Context, other_bytes: impl Fn(&Account) -> u64) -> Capacity {
+        let replica = cx.raft.replica();
+        let Some(account) = &self.account else { return Capacity { bytes: i64::MAX, replica } };
         let budget = account.settings().bytes.cast_signed();
         let own_capacity = budget - account.other_bytes().cast_signed();
         let mut least = Capacity { bytes: budget - other_bytes(account).cast_signed(), replica };
-        for report in &self.memory.reports.followers {
+        for report in &self.reports.followers {
             // What this node has freed since the report is probably free on the follower's node too. Without that
             // guess, the same shortage would be answered by eviction again and again until the next report.
             let bytes = report.capacity + (own_capacity - report.own_capacity).max(0);
@@ -124,10 +96,10 @@ impl Group {
     }
 
     /// The quota that expiry must respect; 0 if there is no limit.
-    pub(in crate::shard) fn quota_bytes(&self) -> u64 {
+    pub(in crate::shard) fn quota_bytes(&self, cx: &Context) -> u64 {
         match self.budget() {
-            Some(_) => self.capacity().bytes.max(1).cast_unsigned(),
-            None => self.cx.store().map_or(0, |store| store.limit().quota_bytes),
+            Some(_) => self.capacity(cx).bytes.max(1).cast_unsigned(),
+            None => cx.store().map_or(0, |store| store.limit().quota_bytes),
         }
     }
 
@@ -138,30 +110,35 @@ impl Group {
 
     /// Takes the memory figure of a message from `replica`, after the engine has seen the message.
     #[inline]
-    pub(in crate::shard) fn take_report(&mut self, replica: u64, is_response: bool, figure: u64) {
-        let reports = &mut self.memory.reports;
+    pub(in crate::shard) fn take_report(
+        &mut self,
+        cx: &mut Context,
+        replica: u64,
+        is_response: bool,
+        figure: u64,
+    ) {
+        let reports = &mut self.reports;
         if is_response {
             if figure != 0 || !reports.followers.is_empty() {
-                self.take_follower_report(replica, figure);
+                self.take_follower_report(cx, replica, figure);
             }
-        } else if self.cx.raft.leader() == Some(replica) {
+        } else if cx.raft.leader() == Some(replica) {
             reports.fresh_ticks = REPORT_TICKS;
             let projected_bytes = figure.checked_sub(1).map(|bytes| bytes.min(PROJECTED_BYTES_MAX));
             if reports.projected_bytes != projected_bytes {
                 reports.projected_bytes = projected_bytes;
-                self.update_account();
+                self.update_account(cx);
             }
         }
     }
 
-    fn take_follower_report(&mut self, replica: u64, figure: u64) {
-        let (Some(account), followers) = (&self.memory.account, &mut self.memory.reports.followers) else {
+    fn take_follower_report(&mut self, cx: &Context, replica: u64, figure: u64) {
+        let (Some(account), followers) = (&self.account, &mut self.reports.followers) else {
             return;
         };
         followers.retain(|report| report.replica != replica);
-        let budget = self.cx.replicas.node_of(replica).and_then(|node| account.budget_of(node));
-        if let Some((budget, other_bytes)) =
-            budget.zip(figure.checked_sub(1)).filter(|_| self.cx.raft.is_leader())
+        let budget = cx.replicas.node_of(replica).and_then(|node| account.budget_of(node));
+        if let Some((budget, other_bytes)) = budget.zip(figure.checked_sub(1)).filter(|_| cx.raft.is_leader())
         {
             followers.push(FollowerReport {
                 replica,
@@ -174,7 +151,7 @@ impl Group {
 
     /// Forgets the figures that have not been renewed for too long.
     pub(super) fn age_reports(&mut self, ticks: u64) {
-        let reports = &mut self.memory.reports;
+        let reports = &mut self.reports;
         reports.fresh_ticks = reports.fresh_ticks.saturating_sub(ticks);
         reports.followers.retain_mut(|report| {
             report.fresh_ticks = report.fresh_ticks.saturating_sub(ticks);
@@ -183,41 +160,57 @@ impl Group {
     }
 
     /// Publishes this replica's size to its node, and sets the figures that its next messages carry.
-    pub(in crate::shard) fn update_account(&mut self) {
+    pub(in crate::shard) fn update_account(&mut self, cx: &mut Context) {
         let settings = self.budget();
-        if self.cx.raft.is_leader() {
-            self.memory.reports.projected_bytes = Some(self.projected_bytes());
-            self.memory.reports.fresh_ticks = REPORT_TICKS;
+        if cx.raft.is_leader() {
+            self.reports.projected_bytes = Some(projected_bytes(cx));
+            self.reports.fresh_ticks = REPORT_TICKS;
         }
-        let Reports { projected_bytes, fresh_ticks, .. } = self.memory.reports;
-        let bytes = projected_bytes.unwrap_or_else(|| self.settled_bytes());
+        let Reports { projected_bytes, fresh_ticks, .. } = self.reports;
+        let bytes = projected_bytes.unwrap_or_else(|| settled_bytes(cx));
         // An entry leaves the window once the other nodes know of its growth.
         let is_unknown =
-            |entry: &&Inflight| self.cx.raft.commit_index() < entry.index || entry.change.is_uncertain;
-        let windowed =
-            self.cx.writes.inflight.iter().filter(is_unknown).map(|entry| entry.change.windowed_bytes);
-        let Some(account) = &mut self.memory.account else { return };
+            |entry: &&Inflight| cx.raft.commit_index() < entry.index || entry.change.is_uncertain;
+        let windowed = cx.writes.inflight.iter().filter(is_unknown).map(|entry| entry.change.windowed_bytes);
+        let Some(account) = &mut self.account else { return };
         account.set_bytes(bytes, fresh_ticks == 0);
         account.set_uncommitted(windowed.sum());
-        let Some(settings) = settings else { return self.cx.raft.set_memory_figures(0, 0) };
+        let Some(settings) = settings else { return cx.raft.set_memory_figures(0, 0) };
 
         // A node that is half empty reports nothing, which saves its leaders the work.
         let other_bytes = account.other_current_bytes();
         let reported = if settings.bytes / 2 < other_bytes + bytes { other_bytes + 1 } else { 0 };
-        self.cx.raft.set_memory_figures(bytes + 1, reported);
+        cx.raft.set_memory_figures(bytes + 1, reported);
     }
 
-    /// Like [`Group::update_account`], when no append will carry the new size. If it is far from the old one, a leader
+    /// Like [`Self::update_account`], when no append will carry the new size. If it is far from the old one, a leader
     /// sends heartbeats at once: writers on other nodes may wait for freed bytes, or be about to use room that is gone.
-    pub(super) fn correct_account(&mut self) {
-        let counted = |group: &Self| group.memory.account.as_ref().map_or(0, Account::bytes);
+    pub(super) fn correct_account(&mut self, cx: &mut Context) {
+        let counted = |memory: &Self| memory.account.as_ref().map_or(0, Account::bytes);
         let before = counted(self);
-        self.update_account();
+        self.update_account(cx);
         let after = counted(self);
         let Some(settings) = (before != after).then(|| self.budget()).flatten() else { return };
-        let is_plenty = settings.is_plenty(self.capacity().bytes - before.max(after).cast_signed());
+        let is_plenty = settings.is_plenty(self.capacity(cx).bytes - before.max(after).cast_signed());
         if before.abs_diff(after) > settings.share() / if is_plenty { 1 } else { CORRECTION_RATIO } {
-            self.cx.raft.ping();
+            cx.raft.ping();
         }
     }
+}
+
+/// The partition's logical bytes, without the changes of a script or transaction that may still be undone.
+pub(super) fn settled_bytes(cx: &Context) -> u64 {
+    cx.partition().map_or(0, PartitionMachine::settled_bytes)
+}
+
+/// The partition's logical bytes once this leader's entries in flight are applied, and the transactions
+/// and writes that hold or await its slots have run.
+pub(super) fn projected_bytes(cx: &Context) -> u64 {
+    let Machine::Partition(machine) = &cx.machine else { return 0 };
+    let (mut bytes, mut freed) = (machine.claimed_bytes(cx.long.turns.is_stopped()), 0);
+    for change in cx.writes.inflight.iter().map(|entry| &entry.change) {
+        bytes += change.growth.unwrap_or_else(|| rough_growth(change.written_bytes));
+        freed += change.freed;
+    }
+    bytes.saturating_sub(freed).min(PROJECTED_BYTES_MAX)
 }

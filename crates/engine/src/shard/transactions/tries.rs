@@ -125,7 +125,7 @@ impl Group {
             };
             let Some(position) = self.transactions.tries.waiting.iter().position(is_ready) else { return };
             if self.transactions.tries.waiting[position].options.moves_between_nodes
-                && self.is_past_overdraft()
+                && self.memory.is_past_overdraft(&self.cx)
             {
                 self.transactions.tries.waiting[position].options.moves_between_nodes = false;
             }
@@ -156,7 +156,7 @@ impl Group {
             }
             executed.count(TRY_STEPS + machine.store().take_spent() + answer.len() / BYTES_PER_STEP);
             // The hold now counts with the growth that its `Try` has found.
-            self.update_account();
+            self.memory.update_account(&mut self.cx);
         }
     }
 
@@ -183,7 +183,7 @@ impl Group {
             refusal_of(self.cx.writes.refusal, &answer, only_deletes).map_or(answer, <[u8]>::to_vec),
         );
         self.cx.long.running_try = None;
-        self.update_account();
+        self.memory.update_account(&mut self.cx);
         true
     }
 

@@ -55,7 +55,7 @@ fn keys_that_expire_in_a_stuck_slot_are_not_proposed_and_hold_up_nothing() {
     let index = nodes.leader(0).raft().last_index();
     nodes.expire_for(30);
     assert_eq!((nodes.keys_of(0), nodes.leader(0).raft().last_index()), (50, index + 1));
-    assert!(!nodes.leader(0).is_expiry_behind());
+    assert!(!nodes.leader(0).expiry.is_behind());
 
     nodes.end(&stuck, None);
     nodes.expire_for(50);
