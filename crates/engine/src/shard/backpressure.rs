@@ -42,7 +42,7 @@ impl Group {
     pub(crate) fn waits_for_link(&self, ports: &impl Ports) -> bool {
         let turns = &self.cx.long.turns;
         if let Some(id) = turns.waits_to_answer {
-            return self.transactions.waiting.get(&id).is_some_and(|origin| ports.is_congested(*origin));
+            return self.transactions.origin_of(id).is_some_and(|origin| ports.is_congested(origin));
         }
         turns.waits_for_link.zip(self.cx.writes.inflight.front()).is_some_and(|(position, entry)| {
             entry.origins.get(position).is_some_and(|&origin| must_wait(turns, position, origin, ports))

@@ -14,6 +14,7 @@
 use super::limits::Limits;
 use super::machine::{LongTry, Turns};
 use super::raft::{Raft, TICK_MS};
+use super::transactions::resume_try;
 use super::{ApplyError, Group, Machine, Origin, Ports};
 use crate::log::LogEntry;
 use ringfort_store::Task;
@@ -247,7 +248,7 @@ impl Group {
     /// An entry cannot be applied, and the replica must stop.
     pub(crate) fn resume(&mut self, ports: &mut impl Ports) -> Result<bool, ApplyError> {
         let applied = self.cx.raft.applied_index();
-        let is_read = self.resume_reading(ports) | self.resume_try(ports);
+        let is_read = self.resume_reading(ports) | resume_try(&mut self.cx, &mut self.memory, ports);
         self.cx.long.resumed_slices = 0;
         // An accepted snapshot supersedes the whole backlog, including its membership changes.
         if !self.cx.long.is_keyspace_read()
@@ -299,7 +300,7 @@ impl Group {
     pub(crate) fn give_up_long_work(&mut self, ports: &mut impl Ports) {
         let long = std::mem::replace(&mut self.cx.long, Long::new(self.cx.limits.turn_steps));
         self.lose_inflight(long.last_held() + 1, ports);
-        self.give_up_transactions(long.running_try, ports);
+        self.transactions.give_up(&mut self.cx, long.running_try, ports);
         // A read that is not validated yet is answered by `finish_read` instead.
         if let Some(read) = long.read.filter(|read| read.is_allowed) {
             ports.reply(read.origin, Status::NotLeader(self.cx.leader_hint()));

@@ -580,7 +580,7 @@ impl Group {
         self.cx.long.tick(ticks, ports);
         self.age_script(ticks);
         self.memory.tick(&mut self.cx, &mut self.expiry, ticks);
-        if self.has_transactions() {
+        if self.transactions.has_any(&self.cx) {
             self.age_transactions(ticks, ports);
         }
         self.send_heartbeats(ports);
@@ -754,7 +754,7 @@ impl Group {
         self.cx.raft.has_ready()
             || self.has_proposable()
             || self.reads.is_waiting()
-            || self.has_waiting_tries()
+            || self.transactions.has_waiting_tries()
             || self.cx.raft.is_snapshot_wanted()
     }
 
@@ -766,7 +766,7 @@ impl Group {
             && !self.reads.is_waiting()
             && !self.unpersisted.has_snapshot()
             && !self.cx.long.has_work()
-            && !self.has_transactions()
+            && !self.transactions.has_any(&self.cx)
             && self.cx.writes.acceptance.is_none()
             && !self.is_writing_snapshot()
             && self.cx.raft.is_quiescent()

@@ -200,7 +200,7 @@ impl Group {
     fn kill_scripts(&mut self, read: &Submission<'_>, ports: &mut impl Ports) {
         let is_function = parse(read.body).is_some_and(|(.., args)| args[..] == [b"function"]);
         let kind = if is_function { Overdue::Function } else { Overdue::Script };
-        self.kill_in_proxies(read.origin, kind, self.kill_script(is_function), ports);
+        self.transactions.kill_in_proxies(&self.cx, read.origin, kind, self.kill_script(is_function), ports);
     }
 
     fn kill_script(&self, is_function: bool) -> &'static [u8] {

@@ -5,19 +5,25 @@ pub(crate) mod announced;
 mod exhausted;
 pub(crate) mod finisher;
 pub(super) mod overtaking;
-pub(super) mod stats;
 mod tries;
 
 use super::backup::CommitPause;
 use super::long::RunningTry;
-use super::machine::Answers;
 use super::machine::distributed::OpId;
+use super::machine::{Answers, PartitionMachine};
 use super::raft::TICK_MS;
-use super::{Group, Machine, Origin, Ports};
-use finisher::Finisher;
+use super::reads::ExecutedReads;
+use super::{Context, Group, Origin, Ports, Submission};
+use crate::clock::Now;
+use finisher::{Finisher, FinisherRequest};
+use ringfort_cluster::node_report::ProxyScript;
+use ringfort_ring::PartitionId;
+use ringfort_wire::distributed::{Announcement, AttemptId, HoldReport, Step, StepAnswer};
+use ringfort_wire::entry::OpKind;
 use ringfort_wire::request::Status;
 use std::collections::BTreeMap;
 use tries::Tries;
+pub(super) use tries::resume_try;
 
 /// Ticks for which a former leader still expects to apply the waiting writes of its own clients.
 const FOLLOWING_TICKS: u64 = 2000 / TICK_MS;
@@ -26,28 +32,24 @@ const FOLLOWING_TICKS: u64 = 2000 / TICK_MS;
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
     /// The recipients of the replies to the writes and holds that wait for a slot.
-    pub(super) waiting: BTreeMap<OpId, Origin>,
+    waiting: BTreeMap<OpId, Origin>,
     /// Ticks for which this replica has had such recipients without leading.
     following_ticks: u64,
     /// The applied index when `following_ticks` last began.
     following_index: u64,
-    pub(super) announced: announced::Announced,
-    /// The number of the first queued batch that may have an [overtaking] step.
-    steps_from_batch: Option<u64>,
+    announced: announced::Announced,
     tries: Tries,
     finisher: Finisher,
     /// `Some` while a backup keeps this leader from committing.
-    pub(super) pause: Option<CommitPause>,
-    /// The bytes of the group's queue of writes, if it had only steps that end holds after its last addition; otherwise 0.
-    pub(super) queued_step_bytes: usize,
+    pause: Option<CommitPause>,
 }
 
 /// Routes the outcomes of an entry's operations to their recipients.
 pub(super) struct Recipients<'a, P> {
     /// The origin of each operation; empty unless this replica has proposed the entry.
-    pub(super) origins: &'a mut [Origin],
-    pub(super) waiting: &'a mut BTreeMap<OpId, Origin>,
-    pub(super) ports: &'a mut P,
+    origins: &'a mut [Origin],
+    waiting: &'a mut BTreeMap<OpId, Origin>,
+    ports: &'a mut P,
 }
 
 impl<P: Ports> Answers for Recipients<'_, P> {
@@ -80,15 +82,53 @@ impl<P: Ports> Answers for Recipients<'_, P> {
     }
 }
 
+impl Transactions {
+    /// The recipients of an entry's replies. `origins` is empty unless this replica has proposed the entry.
+    #[inline]
+    pub(super) fn recipients<'a, P>(
+        &'a mut self,
+        origins: &'a mut [Origin],
+        ports: &'a mut P,
+    ) -> Recipients<'a, P> {
+        Recipients { origins, waiting: &mut self.waiting, ports }
+    }
+
+    /// The recipient of the reply to a write or hold that waits for a slot.
+    pub(super) fn origin_of(&self, id: OpId) -> Option<Origin> {
+        self.waiting.get(&id).copied()
+    }
+
+    /// Holds a step back if it is a `Commit`, and a backup has paused those. Returns whether it did.
+    pub(super) fn holds_back(&mut self, step: &Submission<'_>) -> bool {
+        self.pause.as_mut().is_some_and(|pause| pause.keep(step))
+    }
+
+    /// Whether the partition has holds or decisions, or this replica owes an answer because of a transaction.
+    #[inline]
+    pub(super) fn has_any(&self, cx: &Context) -> bool {
+        cx.partition().is_some_and(PartitionMachine::has_transactions)
+            || !self.waiting.is_empty()
+            || self.has_waiting_tries()
+            || self.pause.is_some()
+            || !self.announced.is_empty()
+    }
+
+    /// Answers all that waits because of a transaction, since the state is about to be replaced or dropped.
+    pub(super) fn give_up(&mut self, cx: &mut Context, running: Option<RunningTry>, ports: &mut impl Ports) {
+        self.give_up_tries(cx, running, ports);
+        self.give_up_announced(cx, ports);
+        self.pause.take().into_iter().for_each(|pause| pause.give_up(ports));
+        for origin in std::mem::take(&mut self.waiting).into_values() {
+            ports.reply(origin, Status::Retry);
+        }
+    }
+}
+
 impl Group {
     /// Whether the partition has holds or decisions, or this replica owes an answer because of a transaction.
     #[inline]
     pub fn has_transactions(&self) -> bool {
-        matches!(&self.cx.machine, Machine::Partition(machine) if machine.has_transactions())
-            || !self.transactions.waiting.is_empty()
-            || self.has_waiting_tries()
-            || self.transactions.pause.is_some()
-            || !self.transactions.announced.is_empty()
+        self.transactions.has_any(&self.cx)
     }
 
     /// The recipients of the writes and reads that wait for a slot.
@@ -100,19 +140,21 @@ impl Group {
     /// Lets time pass for the requests that wait because of a transaction.
     #[inline(never)]
     pub(super) fn age_transactions(&mut self, ticks: u64, ports: &mut impl Ports) {
-        self.age_tries(ticks, ports);
-        self.age_commit_pause(ticks, ports);
-        self.age_announced(ticks, ports);
+        self.transactions.age_tries(&self.cx, ticks, ports);
+        let is_leader = self.cx.raft.is_leader();
+        if self.transactions.pause.as_mut().is_some_and(|pause| pause.tick(ticks) || !is_leader) {
+            self.resume_commits(ports);
+        }
+        self.transactions.age_announced(&self.cx, ticks, ports);
         let state = &mut self.transactions;
-        if self.cx.raft.is_leader() || state.waiting.is_empty() {
+        if is_leader || state.waiting.is_empty() {
             state.following_ticks = 0;
             return;
         }
         // A proxy asks the next leader. A client of the node's own port cannot, and would only learn that the outcome is
         // unknown. So it waits for this replica to apply its write, unless the replica seems to be cut off.
-        if std::mem::replace(&mut state.following_index, self.cx.raft.applied_index())
-            != self.cx.raft.applied_index()
-        {
+        let applied = self.cx.raft.applied_index();
+        if std::mem::replace(&mut state.following_index, applied) != applied {
             state.following_ticks = 0;
         }
         state.following_ticks += ticks;
@@ -122,13 +164,92 @@ impl Group {
         given_up.for_each(|(_, origin)| ports.reply(origin, Status::Retry));
     }
 
-    /// Answers all that waits because of a transaction, since the state is about to be replaced or dropped.
-    pub(super) fn give_up_transactions(&mut self, running: Option<RunningTry>, ports: &mut impl Ports) {
-        self.give_up_tries(running, ports);
-        self.give_up_announced(ports);
-        self.transactions.pause.take().into_iter().for_each(|pause| pause.give_up(ports));
-        for origin in std::mem::take(&mut self.transactions.waiting).into_values() {
-            ports.reply(origin, Status::Retry);
+    pub(crate) fn queue_try(
+        &mut self,
+        origin: Origin,
+        step: &Step<'_>,
+        is_after_queued: bool,
+        ports: &mut impl Ports,
+    ) {
+        self.transactions.queue_try(&mut self.cx, origin, step, is_after_queued, ports)
+    }
+
+    /// Sets the error for transactions that would write to this partition; `None` admits them.
+    pub(crate) fn refuse_tried_writes(&mut self, error: Option<&'static [u8]>) {
+        self.cx.writes.refusal = error;
+    }
+
+    #[inline]
+    pub(crate) fn has_waiting_tries(&self) -> bool {
+        self.transactions.has_waiting_tries()
+    }
+
+    pub(crate) fn serve_tries(&mut self, ports: &mut impl Ports, executed: &mut ExecutedReads) {
+        self.transactions.serve_tries(&mut self.cx, &mut self.memory, ports, executed)
+    }
+
+    pub(crate) fn hear_of(&mut self, ids: &[AttemptId]) {
+        self.transactions.hear_of(ids)
+    }
+
+    pub(crate) fn finish_transactions(
+        &mut self,
+        passed_ms: u64,
+        now: Now,
+        send: impl FnMut(FinisherRequest, Vec<u8>),
+    ) {
+        self.transactions.finish_transactions(&mut self.cx, passed_ms, now, send)
+    }
+
+    pub(crate) fn finisher_answered(&mut self, request: FinisherRequest, answer: Option<StepAnswer<'_>>) {
+        self.transactions.finisher_answered(&mut self.cx, &mut self.leadership, request, answer)
+    }
+
+    #[inline]
+    pub(crate) fn needs_finisher(&self) -> bool {
+        self.transactions.needs_finisher(&self.cx)
+    }
+
+    pub(crate) fn take_announcement(
+        &mut self,
+        origin: Origin,
+        last: Announcement,
+        now: Now,
+        ports: &mut impl Ports,
+    ) {
+        self.transactions.take_announcement(&self.cx, origin, last, now, ports)
+    }
+
+    pub(crate) fn proxy_scripts(&self) -> impl Iterator<Item = ProxyScript> {
+        self.transactions.proxy_scripts(&self.cx)
+    }
+
+    pub(crate) fn report_long_holds(
+        &mut self,
+        partition: PartitionId,
+        links: &[u64],
+        send: impl FnMut(u64, &HoldReport) -> bool,
+    ) {
+        self.transactions.report_long_holds(&self.cx, &self.reads, partition, links, send)
+    }
+
+    /// Whether [`Group::report_long_holds`] may have anything to do.
+    pub(crate) fn has_announced(&self) -> bool {
+        !self.transactions.announced.is_empty()
+    }
+
+    /// Starts a pause, if this replica leads. A pause that is running does not get longer.
+    pub(crate) fn pause_commits(&mut self) {
+        if self.cx.raft.is_leader() {
+            self.transactions.pause.get_or_insert_default();
+        }
+    }
+
+    /// Ends the pause, and queues the steps that it has held back.
+    pub(crate) fn resume_commits(&mut self, ports: &mut impl Ports) {
+        for (origin, body) in self.transactions.pause.take().into_iter().flat_map(CommitPause::into_steps) {
+            let step = Submission::without_session(origin, &body);
+            self.write(OpKind::Command, step, ports);
         }
     }
 }

@@ -14,7 +14,6 @@ use super::memory::{Change, entry_bounds};
 use super::reads::BYTES_PER_STEP;
 use super::status::ExpiredCounts;
 use super::timing::EntryTimes;
-use super::transactions::Recipients;
 use super::transactions::overtaking::ends_hold;
 use super::write_queue::{Batch, WriteQueue};
 use super::{ApplyCause, ApplyError, Group, Machine, Origin, Ports, Submission, raft};
@@ -40,6 +39,10 @@ pub(super) struct Writes {
     pub(super) inflight: VecDeque<Inflight>,
     /// `None` unless this leader gets writes under `acknowledge leader`.
     pub(super) acceptance: Option<Box<Acceptance>>,
+    /// The bytes of the queue, if it had only steps that end holds after its last addition; otherwise 0.
+    step_bytes: usize,
+    /// The number of the first queued batch that may have an [overtaking](super::transactions::overtaking) step.
+    pub(super) steps_from_batch: Option<u64>,
     /// The error for a `Try` that has writes, while the node accepts none.
     pub(super) refusal: Option<&'static [u8]>,
 }
@@ -87,7 +90,7 @@ impl Group {
         }
         // The steps that end a hold must not be turned away because of writes that may be waiting for that hold.
         let ends_hold = ends_hold(kind, s.body);
-        if ends_hold && self.transactions.pause.as_mut().is_some_and(|pause| pause.keep(&s)) {
+        if ends_hold && self.transactions.holds_back(&s) {
             return;
         }
         if let Some(busy) = self.busy_error().filter(|_| kind == OpKind::Command && !ends_hold) {
@@ -96,8 +99,8 @@ impl Group {
         }
         // An empty queue accepts a write of any size; otherwise an oversized one could never succeed. Those steps do not
         // count here, because each refusal makes attempts release their holds, just ahead of the write's next copy.
-        let has_only_steps = self.cx.writes.queue.bytes() == 0
-            || self.cx.writes.queue.bytes() == self.transactions.queued_step_bytes;
+        let has_only_steps =
+            self.cx.writes.queue.bytes() == 0 || self.cx.writes.queue.bytes() == self.cx.writes.step_bytes;
         if self.cx.writes.queue.bytes() + s.body.len() > self.cx.limits.queue_bytes
             && if ends_hold {
                 self.cx.writes.queue.bytes() > 2 * self.cx.limits.queue_bytes
@@ -113,10 +116,10 @@ impl Group {
             s.origin,
             &Op { kind, database: 0, session: s.session, seq: s.seq, acked: s.acked, body: s.body },
         );
-        self.transactions.queued_step_bytes =
+        self.cx.writes.step_bytes =
             if ends_hold && has_only_steps { self.cx.writes.queue.bytes() } else { 0 };
         if ends_hold {
-            self.note_overtaking_step();
+            self.cx.writes.note_overtaking_step();
         } else if CommandBody::is_acceptable(s.body) {
             self.note_acceptable_write();
         }
@@ -174,7 +177,7 @@ impl Group {
         }
         (!self.cx.writes.queue.is_empty()
             && (!self.expiry.are_writes_held(&self.cx) && !self.memory.holds_writes()
-                || self.may_have_overtaking_steps())
+                || self.cx.writes.may_have_overtaking_steps())
             || self.expiry.has_search_to_do(&self.cx)
             || self.memory.has_keys_to_examine(&self.cx))
             && (self.cx.writes.inflight.len() < self.cx.limits.inflight_entries
@@ -232,7 +235,8 @@ impl Group {
                 let Some(step) = self.next_seal_entry(ports) else { continue };
                 step
             } else {
-                let Some(next) = self.next_entry(now).or_else(|| self.take_overtaking_steps()) else {
+                let Some(next) = self.next_entry(now).or_else(|| self.cx.writes.take_overtaking_steps())
+                else {
                     return;
                 };
                 next
@@ -380,7 +384,7 @@ impl Group {
         if ports.has_congested_links() || !self.cx.long.turns.congested.is_empty() {
             super::backpressure::find_congested(&mut self.cx.long.turns, origins, ports);
         }
-        let mut recipients = Recipients { origins, waiting: &mut self.transactions.waiting, ports };
+        let mut recipients = self.transactions.recipients(origins, ports);
         let (id, known) = (self.cx.id, self.cx.limits.feature_level);
         let cannot = |cause| ApplyError::new(id, entry.index, cause);
         let check_level = |needed: u16| match needed <= known {

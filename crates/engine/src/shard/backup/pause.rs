@@ -5,10 +5,9 @@
 //! pause is not replicated, and ends by itself if the tool dies.
 
 use crate::shard::raft::TICK_MS;
-use crate::shard::{Group, Origin, Ports, Submission};
+use crate::shard::{Origin, Ports, Submission};
 use ringfort_resp::Command;
 use ringfort_wire::distributed::step_of;
-use ringfort_wire::entry::OpKind;
 use ringfort_wire::request::Status;
 
 /// Longest pause. It is far below the time after which the commands that wait for a held slot are refused.
@@ -38,34 +37,18 @@ impl CommitPause {
         is_kept
     }
 
+    /// Lets time pass. Returns whether the pause is over.
+    pub(in crate::shard) fn tick(&mut self, ticks: u64) -> bool {
+        self.ticks += ticks;
+        self.ticks > PAUSE_TICKS
+    }
+
+    pub(in crate::shard) fn into_steps(self) -> Vec<(Origin, Vec<u8>)> {
+        self.steps
+    }
+
     /// Tells the senders of the steps to send them again.
     pub(in crate::shard) fn give_up(self, ports: &mut impl Ports) {
         self.steps.into_iter().for_each(|(origin, _)| ports.reply(origin, Status::Retry));
-    }
-}
-
-impl Group {
-    /// Starts a pause, if this replica leads. A pause that is running does not get longer.
-    pub(crate) fn pause_commits(&mut self) {
-        if self.cx.raft.is_leader() {
-            self.transactions.pause.get_or_insert_default();
-        }
-    }
-
-    /// Ends the pause, and queues the steps that it has held back.
-    pub(crate) fn resume_commits(&mut self, ports: &mut impl Ports) {
-        for (origin, body) in self.transactions.pause.take().into_iter().flat_map(|pause| pause.steps) {
-            let step = Submission::without_session(origin, &body);
-            self.write(OpKind::Command, step, ports);
-        }
-    }
-
-    /// Lets time pass for the pause, and ends it if it is over or this replica no longer leads.
-    pub(in crate::shard) fn age_commit_pause(&mut self, ticks: u64, ports: &mut impl Ports) {
-        let Some(pause) = &mut self.transactions.pause else { return };
-        pause.ticks += ticks;
-        if pause.ticks > PAUSE_TICKS || !self.cx.raft.is_leader() {
-            self.resume_commits(ports);
-        }
     }
 }

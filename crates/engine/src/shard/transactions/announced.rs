@@ -6,12 +6,13 @@
 //! # Invariants
 //! - A kill is answered as done only after the script's proxy has confirmed that it will never commit.
 
+use super::Transactions;
 use super::exhausted::Exhausted;
 use crate::clock::Now;
 use crate::shard::raft::TICK_MS;
-use crate::shard::reads::READS_MAX;
+use crate::shard::reads::{READS_MAX, Reads};
 use crate::shard::scripts::KILLED;
-use crate::shard::{Group, Machine, Origin, Ports};
+use crate::shard::{Context, Machine, Origin, Ports};
 use ringfort_cluster::node_report::ProxyScript;
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::distributed::{Announcement, AttemptId, ExecutionState, HoldReport};
@@ -29,7 +30,7 @@ const KILLS_MAX: usize = 256;
 const SHOWN_MAX: usize = 8;
 
 #[derive(Debug, Default)]
-pub(in crate::shard) struct Announced {
+pub(super) struct Announced {
     running: BTreeMap<AttemptId, Running>,
     kills: Vec<Kill>,
     exhausted: Exhausted,
@@ -104,19 +105,20 @@ impl Announced {
     }
 }
 
-impl Group {
+impl Transactions {
     /// Handles and answers an announcement at once, even during a long write.
-    pub(crate) fn take_announcement(
+    pub(super) fn take_announcement(
         &mut self,
+        cx: &Context,
         origin: Origin,
         last: Announcement,
         now: Now,
         ports: &mut impl Ports,
     ) {
-        let (Machine::Partition(machine), true) = (&self.cx.machine, self.cx.raft.is_leader()) else {
-            return ports.reply(origin, Status::NotLeader(self.cx.leader_hint()));
+        let (Machine::Partition(machine), true) = (&cx.machine, cx.raft.is_leader()) else {
+            return ports.reply(origin, Status::NotLeader(cx.leader_hint()));
         };
-        let (announced, now_ms) = (&mut self.transactions.announced, now.boot_us / 1000);
+        let (announced, now_ms) = (&mut self.announced, now.boot_us / 1000);
         let answer = if last.state == ExecutionState::Running {
             let slots = machine.queues().slots_held_by(last.attempt).collect();
             announced.update(last, slots, now_ms)
@@ -130,27 +132,27 @@ impl Group {
     /// Asks the proxies to end the scripts of `kind` that have their home here. `origin` gets `otherwise` if none does.
     pub(in crate::shard) fn kill_in_proxies(
         &mut self,
+        cx: &Context,
         origin: Origin,
         kind: Overdue,
         otherwise: &'static [u8],
         ports: &mut impl Ports,
     ) {
-        let announced = &mut self.transactions.announced;
+        let announced = &mut self.announced;
         if announced.kills.len() >= KILLS_MAX {
             return ports.reply(origin, Status::Busy);
         }
         for run in announced.running.values_mut() {
-            run.is_kill_wanted |=
-                run.last.kind == Some(kind) && Some(run.last.home) == self.cx.id.partition();
+            run.is_kill_wanted |= run.last.kind == Some(kind) && Some(run.last.home) == cx.id.partition();
         }
         announced.kills.push(Kill { origin, kind, otherwise });
         announced.answer_vain_kills(ports);
     }
 
     /// The scripts that have their home here.
-    pub(crate) fn proxy_scripts(&self) -> impl Iterator<Item = ProxyScript> {
-        let all = self.transactions.announced.running.values().map(|run| &run.last);
-        let own = all.filter(|last| last.kind.is_some() && Some(last.home) == self.cx.id.partition());
+    pub(super) fn proxy_scripts(&self, cx: &Context) -> impl Iterator<Item = ProxyScript> {
+        let all = self.announced.running.values().map(|run| &run.last);
+        let own = all.filter(|last| last.kind.is_some() && Some(last.home) == cx.id.partition());
         own.take(SHOWN_MAX).map(|last| ProxyScript {
             name: last.name.clone(),
             is_function: last.kind == Some(Overdue::Function),
@@ -162,14 +164,16 @@ impl Group {
 
     /// Passes the report for each of `links` to `send`, which returns whether it was sent. Reports go out while announced
     /// transactions hold slots here, and once afterwards.
-    pub(crate) fn report_long_holds(
+    pub(super) fn report_long_holds(
         &mut self,
+        cx: &Context,
+        reads: &Reads,
         partition: PartitionId,
         links: &[u64],
         mut send: impl FnMut(u64, &HoldReport) -> bool,
     ) {
-        let Machine::Partition(machine) = &self.cx.machine else { return };
-        let (announced, queues) = (&mut self.transactions.announced, machine.queues());
+        let Machine::Partition(machine) = &cx.machine else { return };
+        let (announced, queues) = (&mut self.announced, machine.queues());
         let mut slots: Vec<u16> =
             announced.running.values().flat_map(|run| queues.slots_held_by(run.last.attempt)).collect();
         let reported = std::mem::take(&mut announced.reported);
@@ -181,7 +185,7 @@ impl Group {
         let mut report = HoldReport { partition, ranges: ranges.collect(), waiting: Vec::new() };
 
         let mut unreported = BTreeMap::<u64, Vec<u64>>::new();
-        for origin in self.transactions.waiting.values().copied().chain(self.reads.origins()) {
+        for origin in self.waiting.values().copied().chain(reads.origins()) {
             match origin {
                 Origin::Link { link, id } if reported.contains(&(link, id)) => {
                     _ = announced.reported.insert((link, id))
@@ -192,7 +196,7 @@ impl Group {
         }
         // A proxy may send another request for each that is named. If those could be refused, they had better wait there.
         let more = unreported.values().map(Vec::len).sum::<usize>() + SESSION_WINDOW as usize;
-        if !queues.has_room_for(more) || self.reads.waiting_len() + more > READS_MAX {
+        if !queues.has_room_for(more) || reads.waiting_len() + more > READS_MAX {
             unreported.clear();
         }
         for &link in links {
@@ -203,16 +207,11 @@ impl Group {
         }
     }
 
-    /// Whether [`Group::report_long_holds`] may have anything to do.
-    pub(crate) fn has_announced(&self) -> bool {
-        !self.transactions.announced.is_empty()
-    }
-
-    pub(super) fn age_announced(&mut self, ticks: u64, ports: &mut impl Ports) {
-        if !self.cx.raft.is_leader() {
-            return self.give_up_announced(ports);
+    pub(super) fn age_announced(&mut self, cx: &Context, ticks: u64, ports: &mut impl Ports) {
+        if !cx.raft.is_leader() {
+            return self.give_up_announced(cx, ports);
         }
-        let announced = &mut self.transactions.announced;
+        let announced = &mut self.announced;
         announced.running.retain(|_, run| {
             run.silent_ticks += ticks;
             run.silent_ticks <= SILENCE_TICKS
@@ -220,9 +219,9 @@ impl Group {
         announced.answer_vain_kills(ports);
     }
 
-    pub(super) fn give_up_announced(&mut self, ports: &mut impl Ports) {
-        let Announced { kills, exhausted, .. } = std::mem::take(&mut self.transactions.announced);
-        self.transactions.announced.exhausted = exhausted;
-        kills.into_iter().for_each(|kill| ports.reply(kill.origin, Status::NotLeader(self.cx.leader_hint())));
+    pub(super) fn give_up_announced(&mut self, cx: &Context, ports: &mut impl Ports) {
+        let Announced { kills, exhausted, .. } = std::mem::take(&mut self.announced);
+        self.announced.exhausted = exhausted;
+        kills.into_iter().for_each(|kill| ports.reply(kill.origin, Status::NotLeader(cx.leader_hint())));
     }
 }

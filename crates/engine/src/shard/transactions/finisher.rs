@@ -7,8 +7,10 @@
 //! All of this is safe beside a living proxy, so the timers affect only how long slots stay held. They start again with
 //! each leader.
 
+use super::Transactions;
 use crate::clock::Now;
-use crate::shard::{Group, Machine};
+use crate::shard::handover::Leadership;
+use crate::shard::{Context, Machine};
 use ringfort_ring::PartitionId;
 use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, StepAnswer};
 use ringfort_wire::entry::OpKind;
@@ -74,10 +76,10 @@ struct Delivery {
     missing: Option<BTreeMap<PartitionId, Retry>>,
 }
 
-impl Group {
+impl Transactions {
     /// Records a sign of life of the proxy of some attempts.
-    pub(crate) fn hear_of(&mut self, ids: &[AttemptId]) {
-        let Finisher { holders, now_ms, .. } = &mut self.transactions.finisher;
+    pub(super) fn hear_of(&mut self, ids: &[AttemptId]) {
+        let Finisher { holders, now_ms, .. } = &mut self.finisher;
         for id in ids {
             if let Some(retry @ Retry::At(_)) = holders.get_mut(id) {
                 *retry = Retry::after_silence(*now_ms);
@@ -86,17 +88,18 @@ impl Group {
     }
 
     /// Lets `passed_ms` pass for the finisher. `send` gets each step that is due, whose answer must be passed to
-    /// [`Group::finisher_answered`].
-    pub(crate) fn finish_transactions(
+    /// [`Self::finisher_answered`].
+    pub(super) fn finish_transactions(
         &mut self,
+        cx: &mut Context,
         passed_ms: u64,
         now: Now,
         mut send: impl FnMut(FinisherRequest, Vec<u8>),
     ) {
-        let (is_leading, finisher) = (self.cx.is_lease_usable(), &mut self.transactions.finisher);
-        let Machine::Partition(machine) = &self.cx.machine else { return };
-        if !is_leading || finisher.term != self.cx.raft.term() {
-            *finisher = Finisher { term: self.cx.raft.term(), ..Finisher::default() };
+        let (is_leading, finisher) = (cx.is_lease_usable(), &mut self.finisher);
+        let Machine::Partition(machine) = &cx.machine else { return };
+        if !is_leading || finisher.term != cx.raft.term() {
+            *finisher = Finisher { term: cx.raft.term(), ..Finisher::default() };
         }
         if !is_leading {
             return;
@@ -141,33 +144,39 @@ impl Group {
         }
 
         // Only an entry tells the replicas that a hold has become stuck, and an idle partition has none.
-        let now_ms = self.cx.time_ms(now);
+        let now_ms = cx.time_ms(now);
         if machine.queues().gets_stuck_by(now_ms)
-            && self.cx.writes.queue.is_empty()
-            && self.cx.writes.inflight.is_empty()
+            && cx.writes.queue.is_empty()
+            && cx.writes.inflight.is_empty()
         {
-            self.cx.writes.queue.start_batch();
+            cx.writes.queue.start_batch();
         }
         if !ids.is_empty() {
-            self.cx.push_own(OpKind::Command, &Step::Forget { ids, is_from_finisher: true }.encode());
+            cx.push_own(OpKind::Command, &Step::Forget { ids, is_from_finisher: true }.encode());
         }
     }
 
     /// Handles the answer to a finisher's step; `None` if there was none in time.
-    pub(crate) fn finisher_answered(&mut self, request: FinisherRequest, answer: Option<StepAnswer<'_>>) {
+    pub(super) fn finisher_answered(
+        &mut self,
+        cx: &mut Context,
+        leadership: &mut Leadership,
+        request: FinisherRequest,
+        answer: Option<StepAnswer<'_>>,
+    ) {
         // The other partition may have a leader that only this node cannot reach, so let another replica try.
-        if answer.is_none() && self.has_transactions() {
-            self.leadership.transfer_to_healthy(&mut self.cx);
+        if answer.is_none() && self.has_any(cx) {
+            leadership.transfer_to_healthy(cx);
         }
-        let (FinisherRequest { to, id, kind }, finisher) = (request, &mut self.transactions.finisher);
+        let (FinisherRequest { to, id, kind }, finisher) = (request, &mut self.finisher);
         let retry = Retry::after_silence(finisher.now_ms);
         match kind {
             RequestKind::Resolve => {
                 finisher.holders.entry(id).and_modify(|next| *next = retry);
                 // After "committed" the home delivers the writes.
-                if answer == Some(StepAnswer::Aborted) && self.cx.raft.is_leader() {
-                    self.cx.counters.finisher_aborts += 1;
-                    self.cx.push_own(OpKind::Command, &Step::Release { id, number: ALL_HOLDS }.encode());
+                if answer == Some(StepAnswer::Aborted) && cx.raft.is_leader() {
+                    cx.counters.finisher_aborts += 1;
+                    cx.push_own(OpKind::Command, &Step::Release { id, number: ALL_HOLDS }.encode());
                 }
             }
             RequestKind::Run => {
@@ -177,7 +186,7 @@ impl Group {
                     return;
                 };
                 if answer == Some(StepAnswer::Done) {
-                    self.cx.counters.finisher_deliveries += u64::from(missing.remove(&to).is_some());
+                    cx.counters.finisher_deliveries += u64::from(missing.remove(&to).is_some());
                 } else {
                     missing.entry(to).and_modify(|next| *next = retry);
                 }
@@ -185,10 +194,10 @@ impl Group {
         }
     }
 
-    /// Whether [`Group::finish_transactions`] has anything to do or to forget.
+    /// Whether [`Self::finish_transactions`] has anything to do or to forget.
     #[inline]
-    pub(crate) fn needs_finisher(&self) -> bool {
-        let finisher = &self.transactions.finisher;
-        self.has_transactions() || !finisher.holders.is_empty() || !finisher.decisions.is_empty()
+    pub(super) fn needs_finisher(&self, cx: &Context) -> bool {
+        let finisher = &self.finisher;
+        self.has_any(cx) || !finisher.holders.is_empty() || !finisher.decisions.is_empty()
     }
 }

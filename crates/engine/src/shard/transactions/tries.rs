@@ -1,14 +1,16 @@
 //! Schedules the `Try` steps of distributed transactions.
 //!
 //! A `Try` writes to the leader's store and undoes that (`machine/transaction/dry_run.rs`). Most do so at once. A long one
-//! runs in slices, and makes its group [busy](Group::is_busy) like a long write. Others wait meanwhile, in the order of their
+//! runs in slices, and makes its group [busy](crate::shard::Group::is_busy) like a long write. Others wait meanwhile, in the order of their
 //! arrival.
 
+use super::Transactions;
 use crate::shard::long::RunningTry;
 use crate::shard::machine::{TryRequest, parse};
+use crate::shard::memory::Memory;
 use crate::shard::raft::TICK_MS;
 use crate::shard::reads::{BYTES_PER_STEP, ExecutedReads};
-use crate::shard::{Group, Machine, Origin, Ports};
+use crate::shard::{Context, Machine, Origin, Ports};
 use ringfort_resp::Command;
 use ringfort_wire::distributed::{AttemptId, Step, StepAnswer, TryOptions, split_removals};
 use ringfort_wire::request::Status;
@@ -57,29 +59,26 @@ struct WaitingTry {
     delay_ticks: u64,
 }
 
-impl Group {
+impl Transactions {
     /// Queues a `Try`. `is_after_queued` says that it must see the writes that are queued now.
-    pub(crate) fn queue_try(
+    pub(super) fn queue_try(
         &mut self,
+        cx: &mut Context,
         origin: Origin,
         step: &Step<'_>,
         is_after_queued: bool,
         ports: &mut impl Ports,
     ) {
         let &Step::Try { id, seed, options, exec } = step else { return };
-        if !self.cx.raft.is_leader() {
-            return ports.reply(origin, Status::NotLeader(self.cx.leader_hint()));
+        if !cx.raft.is_leader() {
+            return ports.reply(origin, Status::NotLeader(cx.leader_hint()));
         }
         self.hear_of(&[id]);
-        let is_sealed = self.cx.is_sealed();
-        let tries = &mut self.transactions.tries;
+        let is_sealed = cx.is_sealed();
+        let tries = &mut self.tries;
         // A lane resends its requests after any failure, and a long `Try` must not start again each time.
-        let running = self
-            .cx
-            .long
-            .running_try
-            .iter_mut()
-            .map(|running| ((running.id, running.number), &mut running.origin));
+        let running =
+            cx.long.running_try.iter_mut().map(|running| ((running.id, running.number), &mut running.origin));
         let mut known = running.chain(
             tries
                 .waiting
@@ -88,10 +87,10 @@ impl Group {
         );
         if let Some((_, earlier)) = known.find(|(other, _)| *other == (id, options.number)) {
             ports.reply(std::mem::replace(earlier, origin), Status::Retry);
-        } else if tries.waiting_bytes > self.cx.limits.queue_bytes || is_sealed {
+        } else if tries.waiting_bytes > cx.limits.queue_bytes || is_sealed {
             ports.reply(origin, Status::Busy);
         } else {
-            let after_batch = if is_after_queued { self.cx.writes.queue.last_batch() } else { 0 };
+            let after_batch = if is_after_queued { cx.writes.queue.last_batch() } else { 0 };
             tries.waiting_bytes += exec.len();
             tries.waiting.push_back(WaitingTry {
                 origin,
@@ -105,32 +104,30 @@ impl Group {
         }
     }
 
-    /// Sets the error for transactions that would write to this partition; `None` admits them.
-    pub(crate) fn refuse_tried_writes(&mut self, error: Option<&'static [u8]>) {
-        self.cx.writes.refusal = error;
-    }
-
     #[inline]
-    pub(crate) fn has_waiting_tries(&self) -> bool {
-        !self.transactions.tries.waiting.is_empty()
+    pub(in crate::shard) fn has_waiting_tries(&self) -> bool {
+        !self.tries.waiting.is_empty()
     }
 
     /// Executes the waiting `Try` steps that can run now, and charges their work to `executed`.
     #[inline(never)]
-    pub(crate) fn serve_tries(&mut self, ports: &mut impl Ports, executed: &mut ExecutedReads) {
+    pub(super) fn serve_tries(
+        &mut self,
+        cx: &mut Context,
+        memory: &mut Memory,
+        ports: &mut impl Ports,
+        executed: &mut ExecutedReads,
+    ) {
         let mut answer = Vec::new();
-        while executed.has_room() && self.can_try() {
+        while executed.has_room() && can_try(cx) {
             let is_ready = |waiting: &WaitingTry| {
-                self.cx.writes.is_batch_done(waiting.after_batch) && !ports.delays_tries(waiting.origin)
+                cx.writes.is_batch_done(waiting.after_batch) && !ports.delays_tries(waiting.origin)
             };
-            let Some(position) = self.transactions.tries.waiting.iter().position(is_ready) else { return };
-            if self.transactions.tries.waiting[position].options.moves_between_nodes
-                && self.memory.is_past_overdraft(&self.cx)
-            {
-                self.transactions.tries.waiting[position].options.moves_between_nodes = false;
+            let Some(position) = self.tries.waiting.iter().position(is_ready) else { return };
+            if self.tries.waiting[position].options.moves_between_nodes && memory.is_past_overdraft(cx) {
+                self.tries.waiting[position].options.moves_between_nodes = false;
             }
-            let (tries, Machine::Partition(machine)) = (&mut self.transactions.tries, &mut self.cx.machine)
-            else {
+            let (tries, Machine::Partition(machine)) = (&mut self.tries, &mut cx.machine) else {
                 return;
             };
             let Some(WaitingTry { origin, id, seed, options, exec, .. }) = tries.waiting.remove(position)
@@ -139,62 +136,33 @@ impl Group {
             };
             tries.waiting_bytes -= exec.len();
             answer.clear();
-            let only_deletes = self.cx.writes.refusal.is_some() && only_deletes(&exec);
+            let only_deletes = cx.writes.refusal.is_some() && only_deletes(&exec);
             let (request, overlays) =
                 (TryRequest { id, seed, options, exec: &exec }, executed.overlays.get_or_insert_default());
-            match machine.dry_run(request, overlays, self.cx.limits.turn_steps, &mut answer) {
+            match machine.dry_run(request, overlays, cx.limits.turn_steps, &mut answer) {
                 Some(long) => {
-                    self.cx.long.running_try =
+                    cx.long.running_try =
                         Some(RunningTry { origin, id, number: options.number, long, only_deletes })
                 }
                 None => ports.reply(
                     origin,
-                    Status::Done(
-                        refusal_of(self.cx.writes.refusal, &answer, only_deletes).unwrap_or(&answer),
-                    ),
+                    Status::Done(refusal_of(cx.writes.refusal, &answer, only_deletes).unwrap_or(&answer)),
                 ),
             }
             executed.count(TRY_STEPS + machine.store().take_spent() + answer.len() / BYTES_PER_STEP);
             // The hold now counts with the growth that its `Try` has found.
-            self.memory.update_account(&mut self.cx);
+            memory.update_account(cx);
         }
-    }
-
-    /// Whether a `Try` may start. A new leader may not have applied the hold yet, and a long read may depend on the layout
-    /// of the keys, which a rollback does not restore.
-    fn can_try(&mut self) -> bool {
-        self.cx.is_lease_usable()
-            && !self.cx.long.holds_entries()
-            && self.cx.long.turns.may_start_script
-            && !self.cx.is_sealed()
-    }
-
-    /// Runs one slice of the long `Try`. Returns whether it has ended.
-    pub(in crate::shard) fn resume_try(&mut self, ports: &mut impl Ports) -> bool {
-        let (Some(running), Machine::Partition(machine)) =
-            (&mut self.cx.long.running_try, &mut self.cx.machine)
-        else {
-            return false;
-        };
-        let Some(answer) = machine.resume_dry_run(&mut running.long) else { return false };
-        let RunningTry { origin, only_deletes, .. } = *running;
-        ports.reply_owned(
-            origin,
-            refusal_of(self.cx.writes.refusal, &answer, only_deletes).map_or(answer, <[u8]>::to_vec),
-        );
-        self.cx.long.running_try = None;
-        self.memory.update_account(&mut self.cx);
-        true
     }
 
     /// Answers the waiting `Try` steps that this replica will not execute soon.
-    pub(super) fn age_tries(&mut self, ticks: u64, ports: &mut impl Ports) {
-        if !self.cx.raft.is_leader() {
-            return self.redirect_tries(ports);
+    pub(super) fn age_tries(&mut self, cx: &Context, ticks: u64, ports: &mut impl Ports) {
+        if !cx.raft.is_leader() {
+            return self.redirect_tries(cx, ports);
         }
         // Two large transactions would otherwise make each other start again for ever.
-        let ticks = if self.cx.long.is_trying() { 0 } else { ticks };
-        let Tries { waiting, waiting_bytes, .. } = &mut self.transactions.tries;
+        let ticks = if cx.long.is_trying() { 0 } else { ticks };
+        let Tries { waiting, waiting_bytes, .. } = &mut self.tries;
         waiting.retain_mut(|waiting| {
             waiting.delay_ticks += if ports.delays_tries(waiting.origin) { 0 } else { ticks };
             let is_late = waiting.delay_ticks > DELAY_TICKS_MAX;
@@ -206,22 +174,49 @@ impl Group {
         });
     }
 
-    fn redirect_tries(&mut self, ports: &mut impl Ports) {
-        self.transactions.tries.waiting_bytes = 0;
-        for waiting in std::mem::take(&mut self.transactions.tries.waiting) {
-            ports.reply(waiting.origin, Status::NotLeader(self.cx.leader_hint()));
+    fn redirect_tries(&mut self, cx: &Context, ports: &mut impl Ports) {
+        self.tries.waiting_bytes = 0;
+        for waiting in std::mem::take(&mut self.tries.waiting) {
+            ports.reply(waiting.origin, Status::NotLeader(cx.leader_hint()));
         }
     }
 
-    pub(super) fn give_up_tries(&mut self, running: Option<RunningTry>, ports: &mut impl Ports) {
-        self.redirect_tries(ports);
+    pub(super) fn give_up_tries(
+        &mut self,
+        cx: &mut Context,
+        running: Option<RunningTry>,
+        ports: &mut impl Ports,
+    ) {
+        self.redirect_tries(cx, ports);
         if let Some(RunningTry { origin, long, .. }) = running
-            && let Machine::Partition(machine) = &mut self.cx.machine
+            && let Machine::Partition(machine) = &mut cx.machine
         {
             machine.abandon_dry_run(long);
-            ports.reply(origin, Status::NotLeader(self.cx.leader_hint()));
+            ports.reply(origin, Status::NotLeader(cx.leader_hint()));
         }
     }
+}
+
+/// Whether a `Try` may start. A new leader may not have applied the hold yet, and a long read may depend on the layout
+/// of the keys, which a rollback does not restore.
+fn can_try(cx: &mut Context) -> bool {
+    cx.is_lease_usable() && !cx.long.holds_entries() && cx.long.turns.may_start_script && !cx.is_sealed()
+}
+
+/// Runs one slice of the long `Try`. Returns whether it has ended.
+pub(in crate::shard) fn resume_try(cx: &mut Context, memory: &mut Memory, ports: &mut impl Ports) -> bool {
+    let (Some(running), Machine::Partition(machine)) = (&mut cx.long.running_try, &mut cx.machine) else {
+        return false;
+    };
+    let Some(answer) = machine.resume_dry_run(&mut running.long) else { return false };
+    let RunningTry { origin, only_deletes, .. } = *running;
+    ports.reply_owned(
+        origin,
+        refusal_of(cx.writes.refusal, &answer, only_deletes).map_or(answer, <[u8]>::to_vec),
+    );
+    cx.long.running_try = None;
+    memory.update_account(cx);
+    true
 }
 
 #[cfg(test)]
