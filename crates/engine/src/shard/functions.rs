@@ -57,7 +57,7 @@ impl Group {
         let (Some(needed), Machine::Partition(machine)) = (needed_version(command), &self.cx.machine) else {
             return Ok(false);
         };
-        let (kept, (proposed, batch)) = (machine.functions_version(), self.scripts.proposed_functions);
+        let (kept, (proposed, batch)) = (machine.functions_version(), self.proposed_functions);
         if needed <= kept {
             return Ok(false);
         }
@@ -77,7 +77,7 @@ impl Group {
         let (mut body, args) = (Vec::new(), [encode_after(functions, kept)]);
         CommandBody::encode(&mut body, Command::FunctionKeep as u16, Protocol::Resp2, args.iter());
         self.cx.push_own(OpKind::Command, &body);
-        self.scripts.proposed_functions = (functions.version, self.cx.writes.queue.last_batch());
+        self.proposed_functions = (functions.version, self.cx.writes.queue.last_batch());
         allowance.0 = allowance.0.saturating_sub(body.len());
         Ok(true)
     }

@@ -203,7 +203,7 @@ impl Group {
         let Long { backlog, ticks, applied_tick, .. } = &self.cx.long;
         backlog.front().is_some_and(|(_, since)| STALLED_TICKS <= ticks - since.max(applied_tick))
             && self.cx.raft.is_leader()
-            && self.overdue_script().is_none()
+            && self.scripts.overdue(&self.cx).is_none()
     }
 
     /// Adds a committed entry to the backlog.
@@ -237,7 +237,7 @@ impl Group {
     pub(crate) fn count_dropped_ticks(&mut self, ticks: u64) {
         if self.cx.running_script().is_some() || self.cx.long.waits_to_start_script() {
             self.cx.long.ticks += ticks;
-            self.age_script(ticks);
+            self.scripts.tick(&self.cx, ticks);
         }
     }
 

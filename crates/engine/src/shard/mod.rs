@@ -345,6 +345,8 @@ pub struct Group {
     expired: status::ExpiredCounts,
     /// The batch with this replica's last proposal of the following databases.
     following_batch: u64,
+    /// The version of the functions that was queued last, and its batch.
+    proposed_functions: (u64, u64),
     seed: u64,
 }
 
@@ -388,6 +390,7 @@ impl Group {
             led_term: 0,
             expired: Default::default(),
             following_batch: 0,
+            proposed_functions: (0, 0),
             seed,
             cx: Context::new(start.id, start.incarnation, start.replicas, limits, raft, start.machine),
         })
@@ -578,7 +581,7 @@ impl Group {
         // An election cannot end before this replica's vote, or its request for votes, has left.
         self.cx.raft.tick(if self.has_unsent_vote() { 0 } else { ticks }, is_beat);
         self.cx.long.tick(ticks, ports);
-        self.age_script(ticks);
+        self.scripts.tick(&self.cx, ticks);
         self.memory.tick(&mut self.cx, &mut self.expiry, ticks);
         if self.transactions.has_any(&self.cx) {
             self.age_transactions(ticks, ports);

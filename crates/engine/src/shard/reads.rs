@@ -655,7 +655,7 @@ impl Group {
                 is_over = true;
             }
             // While a script is over its time limit, fail the read instead of letting it wait.
-            if !is_over && let Some(busy) = self.busy_error() {
+            if !is_over && let Some(busy) = self.scripts.busy_error(&self.cx) {
                 // A slow follower may still be in a script that its leader has long finished.
                 let status =
                     if is_leader { Status::Refused(busy) } else { Status::NotLeader(self.cx.leader_hint()) };

@@ -4,7 +4,7 @@
 use super::machine::parse;
 use super::machine::script::{Budget, Running};
 use super::raft::TICK_MS;
-use super::{Group, Machine, Ports, Submission};
+use super::{Context, Group, Machine, Ports, Submission};
 use ringfort_cluster::node_report::LongScript;
 use ringfort_resp::{Command, Protocol, ReplyWriter, Rules};
 use ringfort_wire::distributed::UNKILLABLE_BUSY;
@@ -47,11 +47,56 @@ pub(super) struct ScriptMonitor {
     /// `busy-reply-threshold`.
     busy_ms: u64,
     /// Whether a script had exceeded `busy_ms` at the last tick.
-    pub(super) is_overdue: bool,
+    is_overdue: bool,
     /// The budget is not proposed again before this batch is applied.
     budget_after_batch: u64,
-    /// The version of the functions that was queued last, and its batch.
-    pub(super) proposed_functions: (u64, u64),
+}
+
+impl ScriptMonitor {
+    /// Advances the age of the suspended script, and checks it against `busy-reply-threshold`.
+    pub(super) fn tick(&mut self, cx: &Context, ticks: u64) {
+        let was_overdue = std::mem::take(&mut self.is_overdue);
+        let Some(running) = cx.running_script() else {
+            self.is_overdue = self.is_start_overdue(cx);
+            return;
+        };
+        running.age_ms.fetch_add(ticks * TICK_MS, Relaxed);
+        self.is_overdue = self.has_passed_threshold(cx, &running);
+        if self.is_overdue && !was_overdue && cx.raft.is_leader() {
+            ringfort_net::cluster_event!(WARN, Script, "a script has passed busy-reply-threshold: its partition answers BUSY", group = %cx.id, script = running.name);
+        }
+    }
+
+    fn has_passed_threshold(&self, cx: &Context, running: &Running) -> bool {
+        // The wait of the oldest entry counts too, so that a series of scripts can reach the threshold even if no
+        // single one does.
+        let waited_ms = running.age_ms.load(Relaxed).max(cx.long.waited_ms());
+        (1..=waited_ms).contains(&self.busy_ms) && !running.is_killed.load(Relaxed)
+    }
+
+    /// Whether the next script has waited for `busy-reply-threshold`, because those of other partitions hold the memory.
+    fn is_start_overdue(&self, cx: &Context) -> bool {
+        cx.long.waits_to_start_script() && (1..=cx.long.waited_ms()).contains(&self.busy_ms)
+    }
+
+    /// What kind of script has passed `busy-reply-threshold`, if one has.
+    #[inline]
+    pub(super) fn overdue(&self, cx: &Context) -> Option<Overdue> {
+        if !self.is_overdue {
+            return None;
+        }
+        let Some(running) = cx.running_script() else {
+            return self.is_start_overdue(cx).then_some(Overdue::Script);
+        };
+        let kind = if running.is_function { Overdue::Function } else { Overdue::Script };
+        self.has_passed_threshold(cx, &running).then_some(kind)
+    }
+
+    /// The BUSY error for commands, if a script has run for too long.
+    #[inline]
+    pub(super) fn busy_error(&self, cx: &Context) -> Option<&'static [u8]> {
+        self.overdue(cx).map(|kind| if is_script_killable(cx) { kind.error() } else { UNKILLABLE_BUSY })
+    }
 }
 
 impl Group {
@@ -81,7 +126,7 @@ impl Group {
     }
 
     pub(crate) fn script_status(&self) -> Option<ScriptStatus> {
-        let Machine::Partition(machine) = &self.cx.machine else { return None };
+        let machine = self.cx.partition()?;
         let running = self.cx.running_script().map(|running| LongScript {
             name: running.name.clone(),
             ms: running.age_ms.load(Relaxed),
@@ -92,12 +137,8 @@ impl Group {
 
     /// The setting `script-bytes`, as this replica has applied it.
     pub(crate) fn script_bytes_max(&self) -> usize {
-        match &self.cx.machine {
-            Machine::Partition(machine) => {
-                usize::try_from(machine.script_budget().bytes).unwrap_or(usize::MAX)
-            }
-            Machine::Meta(_) => 0,
-        }
+        let bytes = self.cx.partition().map_or(0, |machine| machine.script_budget().bytes);
+        usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 
     /// Sets whether the worker has memory for another run. If not, applying pauses before the next script or EXEC.
@@ -107,60 +148,18 @@ impl Group {
     }
 
     /// Whether a script was past `busy-reply-threshold` at the last tick.
+    #[inline]
     pub fn has_overdue_script(&self) -> bool {
         self.scripts.is_overdue
     }
 
-    /// Advances the age of the suspended script, and checks it against `busy-reply-threshold`.
-    pub(super) fn age_script(&mut self, ticks: u64) {
-        let was_overdue = std::mem::take(&mut self.scripts.is_overdue);
-        let Some(running) = self.cx.running_script() else {
-            self.scripts.is_overdue = self.is_start_overdue();
-            return;
-        };
-        running.age_ms.fetch_add(ticks * TICK_MS, Relaxed);
-        self.scripts.is_overdue = self.is_overdue(&running);
-        if self.scripts.is_overdue && !was_overdue && self.cx.raft.is_leader() {
-            ringfort_net::cluster_event!(WARN, Script, "a script has passed busy-reply-threshold: its partition answers BUSY", group = %self.cx.id, script = running.name);
-        }
-    }
-
-    fn is_overdue(&self, running: &Running) -> bool {
-        // The wait of the oldest entry counts too, so that a series of scripts can reach the threshold even if no
-        // single one does.
-        let waited_ms = running.age_ms.load(Relaxed).max(self.cx.long.waited_ms());
-        (1..=waited_ms).contains(&self.scripts.busy_ms) && !running.is_killed.load(Relaxed)
-    }
-
-    /// Whether the next script has waited for `busy-reply-threshold`, because those of other partitions hold the memory.
-    fn is_start_overdue(&self) -> bool {
-        self.cx.long.waits_to_start_script() && (1..=self.cx.long.waited_ms()).contains(&self.scripts.busy_ms)
-    }
-
-    /// What kind of script has passed `busy-reply-threshold`, if one has.
     #[inline]
     pub(crate) fn overdue_script(&self) -> Option<Overdue> {
-        if !self.scripts.is_overdue {
-            return None;
-        }
-        let Some(running) = self.cx.running_script() else {
-            return self.is_start_overdue().then_some(Overdue::Script);
-        };
-        let kind = if running.is_function { Overdue::Function } else { Overdue::Script };
-        self.is_overdue(&running).then_some(kind)
+        self.scripts.overdue(&self.cx)
     }
 
-    /// The BUSY error for commands, if a script has run for too long.
-    #[inline]
-    pub(super) fn busy_error(&self) -> Option<&'static [u8]> {
-        self.overdue_script()
-            .map(|kind| if self.is_script_killable() { kind.error() } else { UNKILLABLE_BUSY })
-    }
-
-    /// Whether SCRIPT KILL or FUNCTION KILL would end the suspended script.
-    #[cold]
     pub(crate) fn is_script_killable(&self) -> bool {
-        self.cx.running_script().is_some_and(|running| !running.is_logged)
+        is_script_killable(&self.cx)
     }
 
     /// Answers `ScriptKill` and `FunctionStats` at once, without waiting behind the script. Returns whether the read
@@ -173,7 +172,7 @@ impl Group {
         } else if is(Command::FunctionStats) {
             ports.reply(
                 read.origin,
-                Status::Done(self.running_function(read.body).as_deref().unwrap_or(b"$-1\r\n")),
+                Status::Done(running_function(&self.cx, read.body).as_deref().unwrap_or(b"$-1\r\n")),
             );
         } else {
             return false;
@@ -182,35 +181,47 @@ impl Group {
     }
 
     #[cold]
-    fn running_function(&self, command: &[u8]) -> Option<Vec<u8>> {
-        let running = self.cx.running_script().filter(|running| running.is_function)?;
-        let (mut told, mut reply) = (Vec::new(), Vec::new());
-        let out = &mut ReplyWriter::new(&mut told, parse(command)?.0.protocol);
-        out.map(3);
-        ["name", &running.name, "command"].iter().for_each(|word| out.bulk(word.as_bytes()));
-        out.array(running.command.len());
-        running.command.iter().for_each(|word| out.bulk(word));
-        out.bulk(b"duration_ms");
-        out.integer(running.age_ms.load(Relaxed).cast_signed());
-        ReplyWriter::new(&mut reply, Protocol::Resp2).bulk(&told);
-        Some(reply)
-    }
-
-    #[cold]
     fn kill_scripts(&mut self, read: &Submission<'_>, ports: &mut impl Ports) {
         let is_function = parse(read.body).is_some_and(|(.., args)| args[..] == [b"function"]);
         let kind = if is_function { Overdue::Function } else { Overdue::Script };
-        self.transactions.kill_in_proxies(&self.cx, read.origin, kind, self.kill_script(is_function), ports);
+        self.transactions.kill_in_proxies(
+            &self.cx,
+            read.origin,
+            kind,
+            kill_script(&self.cx, is_function),
+            ports,
+        );
     }
+}
 
-    fn kill_script(&self, is_function: bool) -> &'static [u8] {
-        match self.cx.running_script().filter(|running| running.is_function == is_function) {
-            None => b"*2\r\n:0\r\n:0\r\n",
-            Some(running) if running.is_logged => b"*2\r\n:0\r\n:1\r\n",
-            Some(running) => {
-                running.is_killed.store(true, Relaxed);
-                KILLED
-            }
+/// Whether SCRIPT KILL or FUNCTION KILL would end the suspended script.
+#[cold]
+pub(super) fn is_script_killable(cx: &Context) -> bool {
+    cx.running_script().is_some_and(|running| !running.is_logged)
+}
+
+#[cold]
+fn running_function(cx: &Context, command: &[u8]) -> Option<Vec<u8>> {
+    let running = cx.running_script().filter(|running| running.is_function)?;
+    let (mut told, mut reply) = (Vec::new(), Vec::new());
+    let out = &mut ReplyWriter::new(&mut told, parse(command)?.0.protocol);
+    out.map(3);
+    ["name", &running.name, "command"].iter().for_each(|word| out.bulk(word.as_bytes()));
+    out.array(running.command.len());
+    running.command.iter().for_each(|word| out.bulk(word));
+    out.bulk(b"duration_ms");
+    out.integer(running.age_ms.load(Relaxed).cast_signed());
+    ReplyWriter::new(&mut reply, Protocol::Resp2).bulk(&told);
+    Some(reply)
+}
+
+fn kill_script(cx: &Context, is_function: bool) -> &'static [u8] {
+    match cx.running_script().filter(|running| running.is_function == is_function) {
+        None => b"*2\r\n:0\r\n:0\r\n",
+        Some(running) if running.is_logged => b"*2\r\n:0\r\n:1\r\n",
+        Some(running) => {
+            running.is_killed.store(true, Relaxed);
+            KILLED
         }
     }
 }

@@ -93,7 +93,9 @@ impl Group {
         if ends_hold && self.transactions.holds_back(&s) {
             return;
         }
-        if let Some(busy) = self.busy_error().filter(|_| kind == OpKind::Command && !ends_hold) {
+        if let Some(busy) =
+            self.scripts.busy_error(&self.cx).filter(|_| kind == OpKind::Command && !ends_hold)
+        {
             ports.reply(s.origin, Status::Refused(busy));
             return;
         }
@@ -140,7 +142,7 @@ impl Group {
     pub(crate) fn takes_writes(&self) -> bool {
         self.cx.raft.is_leader()
             && self.cx.writes.queue.bytes() < self.cx.limits.queue_bytes / 2
-            && !self.scripts.is_overdue
+            && !self.has_overdue_script()
             && !self.is_sealing()
     }
 
