@@ -159,7 +159,7 @@ impl Group {
             self.cx.writes.acceptance = None;
             return false;
         }
-        self.reads.is_used = true;
-        self.must_renew(now)
+        self.reads.mark_used();
+        self.reads.must_renew(&self.cx, now)
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! This is the only state that the parts share. Each of their methods that needs it takes it as `cx`.
 
+use super::expiry::push_expire;
 use super::lease::Lease;
 use super::limits::Limits;
 use super::long::Long;
@@ -16,7 +17,7 @@ use super::writes::Writes;
 use super::{Machine, MappedReplicas, Origin, Ports};
 use crate::clock::{ClusterTime, Trust};
 use ringfort_ring::NodeId;
-use ringfort_store::{Lookups, Store};
+use ringfort_store::{ExpiredKey, Lookups, Store};
 use ringfort_wire::GroupId;
 use ringfort_wire::counters::Counters;
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
@@ -31,6 +32,8 @@ pub(super) struct Context {
     pub(super) limits: Limits,
     pub(super) raft: Raft,
     pub(super) machine: Machine,
+    /// Boot-clock time of the last turn.
+    pub(super) now_us: u64,
     pub(super) cluster_time: ClusterTime,
     pub(super) floor: Floor,
     pub(super) lease: Lease,
@@ -61,6 +64,7 @@ impl Context {
             limits,
             raft,
             machine,
+            now_us: 0,
             cluster_time: ClusterTime::own(Trust::Guessed),
             floor: Floor::NONE,
             lease: Lease::default(),
@@ -172,6 +176,15 @@ impl Context {
     pub(super) fn restore_lookups(&self, before: Lookups) {
         if let Some(store) = self.store() {
             store.set_lookups(before);
+        }
+    }
+
+    /// Queues deletions of expired keys. Each is conditional, so that a write which changes the expiry first wins.
+    pub(super) fn queue_deletions(&mut self, due: Vec<ExpiredKey>) {
+        for key in &due {
+            self.push_with(Origin::None, size_of::<u64>() + key.key.len(), |builder| {
+                push_expire(builder, key)
+            });
         }
     }
 }

@@ -32,7 +32,7 @@ impl Group {
     #[inline]
     fn can_use_fast_path(&mut self, now: Now) -> bool {
         self.cx.raft.is_leader()
-            && self.is_covered(now.boot_us)
+            && self.reads.is_covered(&mut self.cx, now.boot_us)
             && !self.cx.long.is_trying()
             && !self.cx.is_sealed()
     }
@@ -42,7 +42,7 @@ impl Group {
     #[inline]
     pub(crate) fn has_applied_before(&self, read: &Submission<'_>) -> bool {
         matches!(&self.cx.machine, Machine::Partition(machine) if machine.is_applied(read.session, read.seq))
-            && !self.reads.has_unfinished
+            && !self.reads.has_unfinished()
             && (!read.is_after_queued || self.cx.writes.is_batch_done(self.cx.writes.queue.last_batch()))
     }
 
@@ -77,7 +77,7 @@ impl Group {
         if !self.can_use_fast_path(now) || !self.read_at_once(read, self.cx.time_ms(now), reply, executed) {
             return false;
         }
-        self.reads.is_used = true;
+        self.reads.mark_used();
         self.cx.counters.lease_reads += 1;
         true
     }

@@ -73,18 +73,6 @@ impl Group {
         }
     }
 
-    /// Marks the lease as used, as a read does. Returns the lowest number that a future ReadIndex round can have.
-    pub(crate) fn await_round(&mut self) -> u64 {
-        self.reads.is_used = true;
-        self.next_round()
-    }
-
-    /// The last round that proves this replica's leadership. Under the lease it is `u64::MAX`, which covers every round
-    /// awaited before `now`.
-    pub(crate) fn proven_round(&self, now: Now) -> u64 {
-        if self.covers_reads(now) { u64::MAX } else { self.reads.confirmed.0 }
-    }
-
     /// Sets which classes of changes the store records.
     pub(crate) fn record_changes(&mut self, classes: u16) {
         if let Machine::Partition(machine) = &mut self.cx.machine {

@@ -337,8 +337,6 @@ pub struct Group {
     unpersisted: Unpersisted,
     taken: Taken,
     snapshots: snapshot_size::SnapshotState,
-    /// Boot-clock time of the last turn.
-    now_us: u64,
     /// The term in which this replica led at the last role check; 0 if it did not lead.
     led_term: u64,
     /// What the entries that this replica proposed have expired.
@@ -386,7 +384,6 @@ impl Group {
             unpersisted: Unpersisted::default(),
             taken: Taken::default(),
             snapshots: snapshot_size::SnapshotState::new(&start.machine),
-            now_us: 0,
             led_term: 0,
             expired: Default::default(),
             following_batch: 0,
@@ -683,7 +680,7 @@ impl Group {
         };
         applied.map_err(|cause| ApplyError::new(self.cx.id, entry.index, cause))?;
         // A quorum of the old members need not intersect a quorum of the new ones, so their confirmations are void.
-        self.cx.lease.members_changed(self.now_us);
+        self.cx.lease.members_changed(self.cx.now_us);
         self.reads.forget_rounds();
         Ok(())
     }

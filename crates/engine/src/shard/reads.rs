@@ -28,9 +28,10 @@ use super::backup::{Probe, is_backup_request};
 use super::long::LongRead;
 use super::machine::distributed::{QueuedRead, ReadTurn, SLOT_STUCK, slot_barrier};
 use super::machine::{PartitionMachine, ReadOutcome};
-use super::{Access, Group, Machine, Origin, Ports, Submission};
+use super::scripts::ScriptMonitor;
+use super::{Access, Context, Group, Machine, Origin, Ports, Submission};
 use crate::clock::Now;
-use order::{Connection, WaitingConnections};
+use order::{Connection, WaitingConnections, holds_later_reads};
 use ringfort_resp::Command;
 use ringfort_store::Task;
 use ringfort_wire::GroupId;
@@ -59,18 +60,17 @@ pub(super) struct Reads {
     connections: WaitingConnections,
     /// Number of reads at the front of `waiting` that were executed in this turn and must be executed again.
     requeued: usize,
-    pub(super) last_round: u64,
+    last_round: u64,
     /// Rounds that are unconfirmed, or whose index is not yet applied. Oldest first.
     rounds: VecDeque<Round>,
     /// Number and issue time (µs) of the last settled round: confirmed, with its index applied. On a leader it belongs
     /// to the current term. `(0, 0)` if there is none.
-    pub(super) confirmed: (u64, u64),
+    confirmed: (u64, u64),
     /// Whether a read has arrived since the last round was issued.
-    pub(super) is_used: bool,
+    is_used: bool,
     /// The time up to which a leader renews its lease although no read has arrived.
     renews_until_us: u64,
-    /// Whether reads of this turn wait for [`Group::finish_read`].
-    pub(super) has_unfinished: bool,
+    has_unfinished: bool,
     /// Replica id and round number of the ReadIndex requests that followers sent since the last turn.
     follower_requests: Vec<(u64, u64)>,
     /// Age below which a follower answers at once.
@@ -149,6 +149,18 @@ enum Attempt {
 }
 
 impl Reads {
+    /// Counts the lease or age as in use, so that it is renewed.
+    #[inline]
+    pub(super) fn mark_used(&mut self) {
+        self.is_used = true;
+    }
+
+    /// Whether reads of this turn wait for [`Group::finish_read`].
+    #[inline]
+    pub(super) fn has_unfinished(&self) -> bool {
+        self.has_unfinished
+    }
+
     /// How many reads wait.
     pub(super) fn waiting_len(&self) -> usize {
         self.waiting.len()
@@ -238,6 +250,283 @@ impl Reads {
             },
         );
     }
+
+    /// Whether a read may be executed at once: the leader's lease holds, or the follower is fresh enough.
+    #[inline]
+    pub(super) fn is_covered(&self, cx: &mut Context, now_us: u64) -> bool {
+        if cx.raft.is_leader() {
+            // Followers may already have applied and served every committed entry while the leader waits for its own
+            // disk. Reading before it has caught up would go back in time.
+            cx.is_lease_usable()
+                && cx.raft.applied_index() == cx.raft.commit_index()
+                && cx.lease.covers(cx.raft.term(), now_us)
+        } else {
+            self.is_younger(self.age_max_us, now_us)
+        }
+    }
+
+    /// Executes a read, if what it waits for is applied and there is room for its reply.
+    fn execute_read(
+        &mut self,
+        cx: &mut Context,
+        read: ReadCommand<'_>,
+        is_confirmed: bool,
+        now: Now,
+        ports: &mut impl Ports,
+        executed: &mut ExecutedReads,
+    ) -> Attempt {
+        // A partly applied entry must not be visible, and a client must see its own earlier writes.
+        if cx.long.is_busy() || !cx.writes.is_batch_done(read.after_batch) {
+            return Attempt::After(read.after_batch);
+        }
+        if cx.lags_in_level() {
+            cx.follow_level();
+            return Attempt::After(read.after_batch);
+        }
+        let Machine::Partition(machine) = &cx.machine else { return Attempt::After(u64::MAX) };
+        // The children may have newer data. `serve_reads` refuses the read, behind the writes that came before it.
+        if machine.seal().is_some() {
+            return Attempt::After(read.after_batch);
+        }
+        // This comes before the read can be parked. An earlier read of its connection may wait for the same write, and a
+        // parked read would pass that one.
+        let is_followers = !cx.raft.is_leader();
+        if !is_followers && !machine.is_applied(read.session, read.seq) {
+            return Attempt::After(read.after_batch);
+        }
+        let room = ports.room(read.origin);
+        if room < usize::MAX {
+            // Check the size first, to avoid copying megabytes that would be thrown away.
+            let value_bytes = machine.value_bytes(read.body);
+            if room < value_bytes {
+                return park(cx.id, read, value_bytes, ports, executed);
+            }
+        }
+        let (now_ms, lookups) = (cx.time_ms(now), cx.lookups());
+        // The time may have returned since the read's first attempt, or since the grant of a hold.
+        let mut read_ms = read.time_ms.map_or(now_ms, |ms| ms.clamp(machine.log_time_ms(), now_ms));
+        let mut is_ahead_of_hold = false;
+        // The client's writes are applied by now, so the read's place in the queues is behind them.
+        if !is_followers && cx.slot_waits_of(read.body).has_queue {
+            let mut noted = None;
+            let queued = read.queued.unwrap_or_else(|| noted.insert(machine.queue_read(read.body)));
+            let after = (read.seq != 0 || read.after_batch != 0).then_some((read.session, read.seq));
+            match machine.read_turn(queued, after, now_ms) {
+                ReadTurn::Now => {}
+                ReadTurn::At(granted_ms) => {
+                    read_ms = granted_ms.min(now_ms);
+                    is_ahead_of_hold = true;
+                }
+                ReadTurn::Wait => {
+                    return noted
+                        .map_or(Attempt::After(read.after_batch), |noted| Attempt::Queued(Box::new(noted)));
+                }
+                ReadTurn::Overtaken(slot) => {
+                    cx.push_own(OpKind::Command, &slot_barrier(slot));
+                    return Attempt::After(cx.writes.queue.last_batch());
+                }
+                ReadTurn::Stuck => {
+                    answer_read(cx, read.origin, Status::Refused(SLOT_STUCK), ports);
+                    return Attempt::Done;
+                }
+            }
+        }
+        let scratch = &mut executed.bytes;
+        let start = scratch.len();
+        let (outcome, task) = match read.origin {
+            // A follower's ReadIndex request. Send it the commit index too, or it could not apply that far before the
+            // next entry or heartbeat.
+            Origin::Follower { replica, .. } => {
+                cx.raft.send_commit(replica);
+                scratch.extend_from_slice(&cx.raft.applied_index().to_le_bytes());
+                (ReadOutcome::Done, None)
+            }
+            _ if is_backup_request(read.body) => {
+                Probe::write(machine, cx.incarnation, cx.raft.applied_index(), scratch);
+                (ReadOutcome::Done, None)
+            }
+            _ if !is_followers
+                && let Some(outcome) = machine.prepare_watch(read_ms, read.time_ms.is_some(), read.body) =>
+            {
+                (outcome, None)
+            }
+            // The write must get its refusal, even if it would change nothing.
+            _ if cx.writes.are_refused()
+                && read.body.starts_with(&(Command::Unchanged as u16).to_le_bytes()) =>
+            {
+                machine.put_version(read.body, read_ms, is_ahead_of_hold, scratch);
+                scratch.extend_from_slice(NEEDS_LOG);
+                (ReadOutcome::Done, None)
+            }
+            _ => {
+                machine.put_version(read.body, read_ms, is_ahead_of_hold, scratch);
+                machine.read_beside_holds(read_ms, is_followers, cx.limits.turn_steps, read.body, scratch)
+            }
+        };
+        executed.steps += machine.store().take_spent();
+        // A task cannot wait for an entry later, and may meet any key.
+        let must_log_time = cx.has_hidden_unlogged_expiry(read_ms)
+            || task.as_ref().is_some_and(Task::needs_keyspace)
+                && read_ms > machine.log_time_ms()
+                && machine.store().is_anything_due(read_ms);
+        let value = match outcome {
+            ReadOutcome::Done | ReadOutcome::Large(_) if must_log_time => {
+                executed.bytes.truncate(start);
+                cx.restore_lookups(lookups);
+                // A follower waits for the entry with which its leader deletes the key.
+                if !is_followers && cx.writes.queue.is_empty() {
+                    cx.writes.queue.start_batch();
+                }
+                return Attempt::Expired(cx.writes.queue.last_batch(), read_ms);
+            }
+            ReadOutcome::AwaitsWrite => return Attempt::After(read.after_batch),
+            ReadOutcome::Expired(keys) => {
+                // Expiry goes through the log, so that no replica can show the key again later. The retry counts its
+                // own hits and misses.
+                executed.bytes.truncate(start);
+                cx.restore_lookups(lookups);
+                cx.queue_deletions(keys);
+                return Attempt::Expired(cx.writes.queue.last_batch(), read_ms);
+            }
+            ReadOutcome::Untracked => {
+                cx.push_own(OpKind::Track, &PartitionMachine::track_body(read.body));
+                return Attempt::After(cx.writes.queue.last_batch());
+            }
+            ReadOutcome::Done | ReadOutcome::Refused => None,
+            ReadOutcome::Large(value) => Some(value),
+        };
+        // A read that exceeded its step budget continues in later turns, if it gets a permit.
+        let is_long = task.is_some();
+        if let Some(task) = task {
+            let version = executed.bytes.split_off(start);
+            if !has_long_read_permit(cx, read.origin, ports, executed) {
+                cx.restore_lookups(lookups);
+                return Attempt::NoPermit;
+            }
+            let _permit = Rc::clone(executed.long_read_permits.get_or_insert_default());
+            cx.long.read = Some(LongRead {
+                origin: read.origin,
+                task,
+                version,
+                is_allowed: false,
+                ticks: 0,
+                since_us: read.since_us,
+                started_us: now.boot_us,
+                _permit,
+            });
+        }
+        let scratch = &mut executed.bytes;
+        let reply = (start, scratch.len());
+        let value_bytes = value.as_ref().map_or(0, |value| value.as_ref().len() + b"\r\n".len());
+        let reply_bytes = reply.1 - reply.0 + value_bytes;
+        // The reply does not fit. Discard it, and execute the read again when there is room.
+        if room < reply_bytes && !is_long {
+            scratch.truncate(start);
+            cx.restore_lookups(lookups);
+            return park(cx.id, read, reply_bytes, ports, executed);
+        }
+        ports.reserve(read.origin, reply_bytes);
+        if is_long || value.is_some() || cx.limits.large_reply_bytes < reply_bytes {
+            ports.delay_later_reads(cx.id, read.origin);
+        }
+        // Keep the command too: `finish_read` requeues it if the lease has run out by then.
+        scratch.extend_from_slice(read.body);
+        let command = (reply.1, scratch.len());
+        (self.has_unfinished, self.requeued) = (true, 0);
+        executed.reads.push(ExecutedRead {
+            group: cx.id,
+            origin: read.origin,
+            session: read.session,
+            seq: read.seq,
+            since_us: read.since_us,
+            is_confirmed,
+            may_follow: read.may_follow,
+            is_followers,
+            is_long,
+            command,
+            reply,
+            value,
+        });
+        Attempt::Done
+    }
+
+    fn serve_waiting(
+        &mut self,
+        cx: &mut Context,
+        scripts: &ScriptMonitor,
+        now: Now,
+        ports: &mut impl Ports,
+        executed: &mut ExecutedReads,
+    ) {
+        let is_covered = self.is_covered(cx, now.boot_us);
+        let is_leader = cx.raft.is_leader();
+        let confirmed = self.confirmed.0;
+        // Rotate through the queue once. Reads that keep waiting are re-registered in order, so each read is held back
+        // only by earlier ones.
+        self.connections.clear();
+        // Connections for which a read that had waited for output space finished in this pass.
+        let mut draining = BTreeSet::new();
+        let mut is_slot_awaited = false;
+        for _ in 0..self.waiting.len() {
+            let Some(mut read) = self.waiting.pop_front() else { break };
+            let is_confirmed = read.round != 0 && read.round <= confirmed;
+            let mut is_over = false;
+            // Execute the read if order, output space and lease or round all allow it.
+            let is_held = self.is_held_by_earlier_read(cx, read.origin, ports);
+            let mut has_room =
+                !is_held && (read.reply_bytes == 0 || read.reply_bytes <= ports.room(read.origin));
+            has_room &= !read.is_long || has_long_read_permit(cx, read.origin, ports, executed);
+            if has_room && (is_covered || is_confirmed) && executed.has_room() {
+                match self.execute_read(cx, read.command(), is_confirmed, now, ports, executed) {
+                    Attempt::Done => is_over = true,
+                    Attempt::After(batch) => read.after_batch = batch,
+                    Attempt::Expired(batch, ms) => (read.after_batch, read.time_ms) = (batch, Some(ms)),
+                    Attempt::NoRoom(bytes) => (has_room, read.reply_bytes) = (false, bytes),
+                    Attempt::NoPermit => (has_room, read.is_long) = (false, true),
+                    Attempt::Queued(noted) => read.queued = Some(noted),
+                }
+            }
+            // A follower that cannot catch up in time redirects the client to the leader.
+            let waited_us = now.boot_us.saturating_sub(read.since_us);
+            if !is_over && has_room && !is_leader && waited_us > FOLLOWER_WAIT_US {
+                self.is_behind = true;
+                answer_not_leader(cx, read.origin, ports);
+                is_over = true;
+            }
+            // While a script is over its time limit, fail the read instead of letting it wait.
+            if !is_over && let Some(busy) = scripts.busy_error(cx) {
+                // A slow follower may still be in a script that its leader has long finished.
+                let status =
+                    if is_leader { Status::Refused(busy) } else { Status::NotLeader(cx.leader_hint()) };
+                answer_read(cx, read.origin, status, ports);
+                is_over = true;
+            }
+            if is_over && read.reply_bytes != 0 {
+                draining.extend(Connection::of(read.origin));
+            }
+            // Restart the timeout while the read's wait is making progress. A proxy always drains its replies as fast
+            // as it can; a direct client gets more time only while it is seen to drain them.
+            let is_taking_replies = matches!(read.origin, Origin::Link { .. })
+                || Connection::of(read.origin).is_some_and(|connection| draining.contains(&connection));
+            let waits_for_work = cx.long.has_work() || read.is_long && !executed.has_long_read_permit();
+            // A hold ends or gets stuck, so a read that waits for one, or behind such a read, needs no timeout.
+            is_slot_awaited |= read.queued.is_some();
+            let waits_for_slot = read.queued.is_some() || is_held && is_slot_awaited;
+            if is_leader && (waits_for_work || waits_for_slot) || !has_room && is_taking_replies {
+                read.stalled_since_us = now.boot_us;
+            }
+            if !is_over && now.boot_us.saturating_sub(read.stalled_since_us) > READ_WAIT_US {
+                answer_read(cx, read.origin, Status::Busy, ports);
+                is_over = true;
+            }
+            if is_over {
+                self.waiting_bytes -= read.body.len();
+            } else {
+                self.connections.add(read.origin, holds_later_reads(cx, &read));
+                self.waiting.push_back(read);
+            }
+        }
+    }
 }
 
 impl WaitingRead {
@@ -297,14 +586,14 @@ impl Group {
     ) {
         let (is_leader, may_follow) = (self.cx.raft.is_leader(), arrival == Arrival::ForReplica);
         if !is_leader && !may_follow {
-            self.answer_not_leader(s.origin, ports);
+            answer_not_leader(&self.cx, s.origin, ports);
             return;
         }
         if self.answer_script_control(&s, ports) {
             return;
         }
         self.reads.is_used = true;
-        let is_covered = self.is_covered(now.boot_us);
+        let is_covered = self.reads.is_covered(&mut self.cx, now.boot_us);
         // A follower that has seen no leader since it started has nobody to ask for a read index.
         let is_new = self.leadership.known_leader() == 0 && self.cx.raft.leader().is_none();
         // Redirect at once if waiting for a round would probably time out.
@@ -312,7 +601,7 @@ impl Group {
             && ((self.reads.is_behind || is_new || self.is_replaying()) && !is_covered
                 || !self.cx.knows_time())
         {
-            self.answer_not_leader(s.origin, ports);
+            answer_not_leader(&self.cx, s.origin, ports);
             return;
         }
         let accepted_batch = || self.cx.slot_waits_of(s.body).accepted_batch.unwrap_or(0);
@@ -329,9 +618,10 @@ impl Group {
         };
         let (mut is_long, mut queued) = (false, None);
         // Reads of one connection run in order, or a later one could see an older state than an earlier one.
-        let is_next = arrival == Arrival::Unparked || !self.follows_earlier_read(s.origin, ports);
+        let is_next =
+            arrival == Arrival::Unparked || !self.reads.follows_earlier_read(&self.cx, s.origin, ports);
         if is_next && is_covered && executed.has_room() {
-            match self.execute_read(read, false, now, ports, executed) {
+            match self.reads.execute_read(&mut self.cx, read, false, now, ports, executed) {
                 Attempt::Done => return,
                 Attempt::After(batch) => read.after_batch = batch,
                 Attempt::Expired(batch, ms) => (read.after_batch, read.time_ms) = (batch, Some(ms)),
@@ -341,7 +631,7 @@ impl Group {
             }
         }
         if !self.reads.has_room(s.body.len()) {
-            self.answer_read(s.origin, Status::Busy, ports);
+            answer_read(&self.cx, s.origin, Status::Busy, ports);
         } else if arrival == Arrival::Unparked {
             // The read goes to the front, since it is the oldest of its connection. But it stays behind those that were
             // unparked before it, or they might find no room again and again.
@@ -351,231 +641,6 @@ impl Group {
         } else {
             self.reads.keep(usize::MAX, read, is_long, queued);
         }
-    }
-
-    /// Answers a read or a follower's ReadIndex request. A follower gets no error replies: it simply asks again.
-    fn answer_read(&self, origin: Origin, status: Status<'_>, ports: &mut impl Ports) {
-        let Origin::Follower { replica, round } = origin else { return ports.reply(origin, status) };
-        if let Status::Done(index) = status
-            && let Ok(index) = index.try_into()
-            && let Some(node) = self.cx.node_of(replica)
-        {
-            let answer = self.cx.raft.answer_read_index(replica, round, u64::from_le_bytes(index));
-            ports.send(self.cx.id, self.cx.incarnation, node, &answer);
-        }
-    }
-
-    fn answer_not_leader(&self, origin: Origin, ports: &mut impl Ports) {
-        self.answer_read(origin, Status::NotLeader(self.cx.leader_hint()), ports);
-    }
-
-    /// Whether a read may be executed at once: the leader's lease holds, or the follower is fresh enough.
-    #[inline]
-    pub(super) fn is_covered(&mut self, now_us: u64) -> bool {
-        if self.cx.raft.is_leader() {
-            // Followers may already have applied and served every committed entry while the leader waits for its own
-            // disk. Reading before it has caught up would go back in time.
-            self.cx.is_lease_usable()
-                && self.cx.raft.applied_index() == self.cx.raft.commit_index()
-                && self.cx.lease.covers(self.cx.raft.term(), now_us)
-        } else {
-            self.reads.is_younger(self.reads.age_max_us, now_us)
-        }
-    }
-
-    /// Executes a read, if what it waits for is applied and there is room for its reply.
-    fn execute_read(
-        &mut self,
-        read: ReadCommand<'_>,
-        is_confirmed: bool,
-        now: Now,
-        ports: &mut impl Ports,
-        executed: &mut ExecutedReads,
-    ) -> Attempt {
-        // A partly applied entry must not be visible, and a client must see its own earlier writes.
-        if self.cx.long.is_busy() || !self.cx.writes.is_batch_done(read.after_batch) {
-            return Attempt::After(read.after_batch);
-        }
-        if self.cx.lags_in_level() {
-            self.cx.follow_level();
-            return Attempt::After(read.after_batch);
-        }
-        let Machine::Partition(machine) = &self.cx.machine else { return Attempt::After(u64::MAX) };
-        // The children may have newer data. `serve_reads` refuses the read, behind the writes that came before it.
-        if machine.seal().is_some() {
-            return Attempt::After(read.after_batch);
-        }
-        // This comes before the read can be parked. An earlier read of its connection may wait for the same write, and a
-        // parked read would pass that one.
-        let is_followers = !self.cx.raft.is_leader();
-        if !is_followers && !machine.is_applied(read.session, read.seq) {
-            return Attempt::After(read.after_batch);
-        }
-        let room = ports.room(read.origin);
-        if room < usize::MAX {
-            // Check the size first, to avoid copying megabytes that would be thrown away.
-            let value_bytes = machine.value_bytes(read.body);
-            if room < value_bytes {
-                return park(self.cx.id, read, value_bytes, ports, executed);
-            }
-        }
-        let (now_ms, lookups) = (self.cx.time_ms(now), self.cx.lookups());
-        // The time may have returned since the read's first attempt, or since the grant of a hold.
-        let mut read_ms = read.time_ms.map_or(now_ms, |ms| ms.clamp(machine.log_time_ms(), now_ms));
-        let mut is_ahead_of_hold = false;
-        // The client's writes are applied by now, so the read's place in the queues is behind them.
-        if !is_followers && self.cx.slot_waits_of(read.body).has_queue {
-            let mut noted = None;
-            let queued = read.queued.unwrap_or_else(|| noted.insert(machine.queue_read(read.body)));
-            let after = (read.seq != 0 || read.after_batch != 0).then_some((read.session, read.seq));
-            match machine.read_turn(queued, after, now_ms) {
-                ReadTurn::Now => {}
-                ReadTurn::At(granted_ms) => {
-                    read_ms = granted_ms.min(now_ms);
-                    is_ahead_of_hold = true;
-                }
-                ReadTurn::Wait => {
-                    return noted
-                        .map_or(Attempt::After(read.after_batch), |noted| Attempt::Queued(Box::new(noted)));
-                }
-                ReadTurn::Overtaken(slot) => {
-                    self.cx.push_own(OpKind::Command, &slot_barrier(slot));
-                    return Attempt::After(self.cx.writes.queue.last_batch());
-                }
-                ReadTurn::Stuck => {
-                    self.answer_read(read.origin, Status::Refused(SLOT_STUCK), ports);
-                    return Attempt::Done;
-                }
-            }
-        }
-        let scratch = &mut executed.bytes;
-        let start = scratch.len();
-        let (outcome, task) = match read.origin {
-            // A follower's ReadIndex request. Send it the commit index too, or it could not apply that far before the
-            // next entry or heartbeat.
-            Origin::Follower { replica, .. } => {
-                self.cx.raft.send_commit(replica);
-                scratch.extend_from_slice(&self.cx.raft.applied_index().to_le_bytes());
-                (ReadOutcome::Done, None)
-            }
-            _ if is_backup_request(read.body) => {
-                Probe::write(machine, self.cx.incarnation, self.cx.raft.applied_index(), scratch);
-                (ReadOutcome::Done, None)
-            }
-            _ if !is_followers
-                && let Some(outcome) = machine.prepare_watch(read_ms, read.time_ms.is_some(), read.body) =>
-            {
-                (outcome, None)
-            }
-            // The write must get its refusal, even if it would change nothing.
-            _ if self.cx.writes.are_refused()
-                && read.body.starts_with(&(Command::Unchanged as u16).to_le_bytes()) =>
-            {
-                machine.put_version(read.body, read_ms, is_ahead_of_hold, scratch);
-                scratch.extend_from_slice(NEEDS_LOG);
-                (ReadOutcome::Done, None)
-            }
-            _ => {
-                machine.put_version(read.body, read_ms, is_ahead_of_hold, scratch);
-                machine.read_beside_holds(
-                    read_ms,
-                    is_followers,
-                    self.cx.limits.turn_steps,
-                    read.body,
-                    scratch,
-                )
-            }
-        };
-        executed.steps += machine.store().take_spent();
-        // A task cannot wait for an entry later, and may meet any key.
-        let must_log_time = self.cx.has_hidden_unlogged_expiry(read_ms)
-            || task.as_ref().is_some_and(Task::needs_keyspace)
-                && read_ms > machine.log_time_ms()
-                && machine.store().is_anything_due(read_ms);
-        let value = match outcome {
-            ReadOutcome::Done | ReadOutcome::Large(_) if must_log_time => {
-                executed.bytes.truncate(start);
-                self.cx.restore_lookups(lookups);
-                // A follower waits for the entry with which its leader deletes the key.
-                if !is_followers && self.cx.writes.queue.is_empty() {
-                    self.cx.writes.queue.start_batch();
-                }
-                return Attempt::Expired(self.cx.writes.queue.last_batch(), read_ms);
-            }
-            ReadOutcome::AwaitsWrite => return Attempt::After(read.after_batch),
-            ReadOutcome::Expired(keys) => {
-                // Expiry goes through the log, so that no replica can show the key again later. The retry counts its
-                // own hits and misses.
-                executed.bytes.truncate(start);
-                self.cx.restore_lookups(lookups);
-                self.queue_deletions(keys);
-                return Attempt::Expired(self.cx.writes.queue.last_batch(), read_ms);
-            }
-            ReadOutcome::Untracked => {
-                self.cx.push_own(OpKind::Track, &PartitionMachine::track_body(read.body));
-                return Attempt::After(self.cx.writes.queue.last_batch());
-            }
-            ReadOutcome::Done | ReadOutcome::Refused => None,
-            ReadOutcome::Large(value) => Some(value),
-        };
-        // A read that exceeded its step budget continues in later turns, if it gets a permit.
-        let is_long = task.is_some();
-        if let Some(task) = task {
-            let version = executed.bytes.split_off(start);
-            if !self.has_long_read_permit(read.origin, ports, executed) {
-                self.cx.restore_lookups(lookups);
-                return Attempt::NoPermit;
-            }
-            let _permit = Rc::clone(executed.long_read_permits.get_or_insert_default());
-            self.cx.long.read = Some(LongRead {
-                origin: read.origin,
-                task,
-                version,
-                is_allowed: false,
-                ticks: 0,
-                since_us: read.since_us,
-                started_us: now.boot_us,
-                _permit,
-            });
-        }
-        let scratch = &mut executed.bytes;
-        let reply = (start, scratch.len());
-        let value_bytes = value.as_ref().map_or(0, |value| value.as_ref().len() + b"\r\n".len());
-        let reply_bytes = reply.1 - reply.0 + value_bytes;
-        // The reply does not fit. Discard it, and execute the read again when there is room.
-        if room < reply_bytes && !is_long {
-            scratch.truncate(start);
-            self.cx.restore_lookups(lookups);
-            return park(self.cx.id, read, reply_bytes, ports, executed);
-        }
-        ports.reserve(read.origin, reply_bytes);
-        if is_long || value.is_some() || self.cx.limits.large_reply_bytes < reply_bytes {
-            ports.delay_later_reads(self.cx.id, read.origin);
-        }
-        // Keep the command too: `finish_read` requeues it if the lease has run out by then.
-        scratch.extend_from_slice(read.body);
-        let command = (reply.1, scratch.len());
-        (self.reads.has_unfinished, self.reads.requeued) = (true, 0);
-        executed.reads.push(ExecutedRead {
-            group: self.cx.id,
-            origin: read.origin,
-            session: read.session,
-            seq: read.seq,
-            since_us: read.since_us,
-            is_confirmed,
-            may_follow: read.may_follow,
-            is_followers,
-            is_long,
-            command,
-            reply,
-            value,
-        });
-        Attempt::Done
-    }
-
-    /// Whether a long read may start. Its reply size is not known in advance, so `origin` must have unlimited room.
-    fn has_long_read_permit(&self, origin: Origin, ports: &impl Ports, executed: &ExecutedReads) -> bool {
-        self.cx.long.read.is_none() && executed.has_long_read_permit() && ports.has_room_for_long_read(origin)
     }
 
     /// Arrival time (µs) of the first long read that waits for a permit, if any.
@@ -600,93 +665,24 @@ impl Group {
         if self.cx.raft.is_leader() || !self.has_uncompared_entries() {
             self.reads.settle(self.cx.raft.applied_index());
         }
-        self.serve_waiting(now, ports, executed);
+        self.reads.serve_waiting(&mut self.cx, &self.scripts, now, ports, executed);
         if self.cx.raft.is_leader() {
-            self.start_quorum_round(now);
+            self.reads.start_quorum_round(&mut self.cx, now);
         } else {
-            self.start_follower_round(now, ports);
+            self.reads.start_follower_round(&mut self.cx, now, ports);
         }
     }
 
     /// Whether [`Group::serve_reads`] has work: reads or followers are waiting, or the lease or age needs renewal.
     pub(crate) fn has_reads_to_serve(&self, now: Now) -> bool {
-        self.reads.is_waiting() || !self.reads.follower_requests.is_empty() || self.must_renew(now)
+        self.reads.is_waiting()
+            || !self.reads.follower_requests.is_empty()
+            || self.reads.must_renew(&self.cx, now)
     }
 
     /// Whether reads wait.
     pub(crate) fn has_waiting_reads(&self) -> bool {
         self.reads.is_waiting()
-    }
-
-    fn serve_waiting(&mut self, now: Now, ports: &mut impl Ports, executed: &mut ExecutedReads) {
-        let is_covered = self.is_covered(now.boot_us);
-        let is_leader = self.cx.raft.is_leader();
-        let confirmed = self.reads.confirmed.0;
-        // Rotate through the queue once. Reads that keep waiting are re-registered in order, so each read is held back
-        // only by earlier ones.
-        self.reads.connections.clear();
-        // Connections for which a read that had waited for output space finished in this pass.
-        let mut draining = BTreeSet::new();
-        let mut is_slot_awaited = false;
-        for _ in 0..self.reads.waiting.len() {
-            let Some(mut read) = self.reads.waiting.pop_front() else { break };
-            let is_confirmed = read.round != 0 && read.round <= confirmed;
-            let mut is_over = false;
-            // Execute the read if order, output space and lease or round all allow it.
-            let is_held = self.is_held_by_earlier_read(read.origin, ports);
-            let mut has_room =
-                !is_held && (read.reply_bytes == 0 || read.reply_bytes <= ports.room(read.origin));
-            has_room &= !read.is_long || self.has_long_read_permit(read.origin, ports, executed);
-            if has_room && (is_covered || is_confirmed) && executed.has_room() {
-                match self.execute_read(read.command(), is_confirmed, now, ports, executed) {
-                    Attempt::Done => is_over = true,
-                    Attempt::After(batch) => read.after_batch = batch,
-                    Attempt::Expired(batch, ms) => (read.after_batch, read.time_ms) = (batch, Some(ms)),
-                    Attempt::NoRoom(bytes) => (has_room, read.reply_bytes) = (false, bytes),
-                    Attempt::NoPermit => (has_room, read.is_long) = (false, true),
-                    Attempt::Queued(noted) => read.queued = Some(noted),
-                }
-            }
-            // A follower that cannot catch up in time redirects the client to the leader.
-            let waited_us = now.boot_us.saturating_sub(read.since_us);
-            if !is_over && has_room && !is_leader && waited_us > FOLLOWER_WAIT_US {
-                self.reads.is_behind = true;
-                self.answer_not_leader(read.origin, ports);
-                is_over = true;
-            }
-            // While a script is over its time limit, fail the read instead of letting it wait.
-            if !is_over && let Some(busy) = self.scripts.busy_error(&self.cx) {
-                // A slow follower may still be in a script that its leader has long finished.
-                let status =
-                    if is_leader { Status::Refused(busy) } else { Status::NotLeader(self.cx.leader_hint()) };
-                self.answer_read(read.origin, status, ports);
-                is_over = true;
-            }
-            if is_over && read.reply_bytes != 0 {
-                draining.extend(Connection::of(read.origin));
-            }
-            // Restart the timeout while the read's wait is making progress. A proxy always drains its replies as fast
-            // as it can; a direct client gets more time only while it is seen to drain them.
-            let is_taking_replies = matches!(read.origin, Origin::Link { .. })
-                || Connection::of(read.origin).is_some_and(|connection| draining.contains(&connection));
-            let waits_for_work = self.cx.long.has_work() || read.is_long && !executed.has_long_read_permit();
-            // A hold ends or gets stuck, so a read that waits for one, or behind such a read, needs no timeout.
-            is_slot_awaited |= read.queued.is_some();
-            let waits_for_slot = read.queued.is_some() || is_held && is_slot_awaited;
-            if is_leader && (waits_for_work || waits_for_slot) || !has_room && is_taking_replies {
-                read.stalled_since_us = now.boot_us;
-            }
-            if !is_over && now.boot_us.saturating_sub(read.stalled_since_us) > READ_WAIT_US {
-                self.answer_read(read.origin, Status::Busy, ports);
-                is_over = true;
-            }
-            if is_over {
-                self.reads.waiting_bytes -= read.body.len();
-            } else {
-                self.reads.connections.add(read.origin, self.holds_later_reads(&read));
-                self.reads.waiting.push_back(read);
-            }
-        }
     }
 
     /// Answers an executed read if its round was confirmed, or if the lease or age still covers `now`. Otherwise
@@ -738,7 +734,7 @@ impl Group {
                 self.reads.keep(self.reads.requeued, again, read.is_long, None);
                 self.reads.requeued += 1;
             } else {
-                self.answer_not_leader(read.origin, ports);
+                answer_not_leader(&self.cx, read.origin, ports);
             }
             return None;
         }
@@ -765,10 +761,75 @@ impl Group {
         match (long, read.value) {
             (Some(long), _) => self.cx.long.read = Some(LongRead { is_allowed: true, ..long }),
             (None, Some(value)) => ports.reply_large(read.origin, reply, value),
-            (None, None) => self.answer_read(read.origin, Status::Done(reply), ports),
+            (None, None) => answer_read(&self.cx, read.origin, Status::Done(reply), ports),
         }
         age_us
     }
+
+    /// Marks the lease as used, as a read does. Returns the lowest number that a future ReadIndex round can have.
+    pub(crate) fn await_round(&mut self) -> u64 {
+        self.reads.is_used = true;
+        self.next_round()
+    }
+
+    /// The last round that proves this replica's leadership. Under the lease it is `u64::MAX`, which covers every round
+    /// awaited before `now`.
+    pub(crate) fn proven_round(&self, now: Now) -> u64 {
+        if self.covers_reads(now) { u64::MAX } else { self.reads.confirmed.0 }
+    }
+
+    #[inline]
+    pub(crate) fn follows_earlier_read(&self, origin: Origin, ports: &impl Ports) -> bool {
+        self.reads.follows_earlier_read(&self.cx, origin, ports)
+    }
+
+    pub(crate) fn take_reads_of_connection(&mut self, origin: Origin) -> Vec<Origin> {
+        self.reads.take_of_connection(origin)
+    }
+
+    #[inline]
+    pub(crate) fn must_renew(&self, now: Now) -> bool {
+        self.reads.must_renew(&self.cx, now)
+    }
+
+    pub(crate) fn keep_lease(&mut self, now: Now) -> bool {
+        self.reads.keep_lease(&mut self.cx, now)
+    }
+
+    /// The lowest number that a future round can have.
+    pub(crate) fn next_round(&self) -> u64 {
+        self.reads.last_round + 1
+    }
+
+    /// The number of the last round that was confirmed, and whose index is applied.
+    pub(crate) fn settled_round(&self) -> u64 {
+        self.reads.confirmed.0
+    }
+
+    pub(crate) fn ask_quorum(&mut self, now: Now) {
+        self.reads.ask_quorum(&mut self.cx, now)
+    }
+}
+
+/// Answers a read or a follower's ReadIndex request. A follower gets no error replies: it simply asks again.
+fn answer_read(cx: &Context, origin: Origin, status: Status<'_>, ports: &mut impl Ports) {
+    let Origin::Follower { replica, round } = origin else { return ports.reply(origin, status) };
+    if let Status::Done(index) = status
+        && let Ok(index) = index.try_into()
+        && let Some(node) = cx.node_of(replica)
+    {
+        let answer = cx.raft.answer_read_index(replica, round, u64::from_le_bytes(index));
+        ports.send(cx.id, cx.incarnation, node, &answer);
+    }
+}
+
+fn answer_not_leader(cx: &Context, origin: Origin, ports: &mut impl Ports) {
+    answer_read(cx, origin, Status::NotLeader(cx.leader_hint()), ports);
+}
+
+/// Whether a long read may start. Its reply size is not known in advance, so `origin` must have unlimited room.
+fn has_long_read_permit(cx: &Context, origin: Origin, ports: &impl Ports, executed: &ExecutedReads) -> bool {
+    cx.long.read.is_none() && executed.has_long_read_permit() && ports.has_room_for_long_read(origin)
 }
 
 /// Parks a read whose reply does not fit. The worker resubmits it when there is room for `reply_bytes`.

@@ -5,7 +5,7 @@
 //! elapsed since. Keys keep expiring after a small step back, which is absorbed in ten times its length.
 //!
 //! After a larger step of the majority's time, the partition *returns*. Its leader holds back the writes, deletes all that
-//! has expired by the log time, and then logs a [`TimeReturn`](OpKind::TimeReturn). No reply shows anything as expired that
+//! has expired by the log time, and then logs a [`TimeReturn`](ringfort_wire::entry::OpKind::TimeReturn). No reply shows anything as expired that
 //! has not expired by the log time, so nothing comes back.
 
 use super::machine::PartitionMachine;

@@ -8,7 +8,7 @@
 //! [`acknowledge leader`](super::acceptance). The queue is bounded in bytes, and a write that does not fit is answered `Busy`.
 
 use super::acceptance::Acceptance;
-use super::expiry::{Deletions, push_expire};
+use super::expiry::Deletions;
 use super::machine::Answers as _;
 use super::memory::{Change, entry_bounds};
 use super::reads::BYTES_PER_STEP;
@@ -19,7 +19,6 @@ use super::write_queue::{Batch, WriteQueue};
 use super::{ApplyCause, ApplyError, Group, Machine, Origin, Ports, Submission, raft};
 use crate::clock::Now;
 use crate::log::LogEntry;
-use ringfort_store::ExpiredKey;
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::request::{CommandBody, Status};
 use std::collections::VecDeque;
@@ -163,15 +162,6 @@ impl Group {
         self.cx.writes.is_batch_done(batch)
     }
 
-    /// Queues deletions of expired keys. Each is conditional, so that a write which changes the expiry first wins.
-    pub(super) fn queue_deletions(&mut self, due: Vec<ExpiredKey>) {
-        for key in &due {
-            self.cx.push_with(Origin::None, size_of::<u64>() + key.key.len(), |builder| {
-                push_expire(builder, key)
-            });
-        }
-    }
-
     /// Whether queued writes, deletions of expired keys or evictions could be proposed now.
     pub(crate) fn has_proposable(&self) -> bool {
         if self.is_seal_next() {
@@ -213,7 +203,7 @@ impl Group {
         ports: &mut impl Ports,
     ) {
         // A membership change that this turn applies needs the time in any case, to end the lease.
-        self.now_us = now.boot_us;
+        self.cx.now_us = now.boot_us;
         let bytes = self.cx.writes.queue.bytes();
         if bytes < LARGE_PROPOSAL_BYTES || !self.has_proposable() || admits(bytes) {
             self.propose(now, ports);
@@ -222,7 +212,7 @@ impl Group {
 
     /// Proposes the queued writes as log entries, while there is room for more in flight.
     pub(crate) fn propose(&mut self, now: Now, ports: &mut impl Ports) {
-        self.now_us = now.boot_us;
+        self.cx.now_us = now.boot_us;
         // The partition may have restarted elsewhere, and would never see a write that is acknowledged here.
         if !self.cx.lease.covers_node(now.boot_us) {
             self.cx.raft.allow_leading(false);

@@ -22,7 +22,7 @@ impl Group {
             return PartRead::Declined;
         }
         self.reads.is_used = true;
-        if !self.is_covered(now.boot_us) {
+        if !self.reads.is_covered(&mut self.cx, now.boot_us) {
             return PartRead::Uncovered;
         }
         let Machine::Partition(machine) = &self.cx.machine else { return PartRead::Declined };

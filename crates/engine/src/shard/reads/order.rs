@@ -7,8 +7,8 @@
 //! On a proxy's link, the later read also waits until the earlier reply has been sent. Otherwise a small reply could
 //! overtake a large one, and if the link then broke, the proxy would repeat the large read and get a newer value.
 
-use super::WaitingRead;
-use crate::shard::{Group, Machine, Origin, Ports};
+use super::{Reads, WaitingRead};
+use crate::shard::{Context, Origin, Ports};
 use ringfort_session::hub::HUB_CLIENT;
 use ringfort_wire::request::connection_of;
 use std::collections::BTreeMap;
@@ -57,23 +57,22 @@ impl WaitingConnections {
     }
 }
 
-impl Group {
+impl Reads {
     /// Whether a newly arrived read must wait for an earlier one of its connection.
     #[inline]
-    pub(crate) fn follows_earlier_read(&self, origin: Origin, ports: &impl Ports) -> bool {
-        self.reads.is_waiting() && self.reads.connections.get(origin).is_some()
-            || ports.has_delayed_read(self.cx.id, origin)
+    pub(super) fn follows_earlier_read(&self, cx: &Context, origin: Origin, ports: &impl Ports) -> bool {
+        self.is_waiting() && self.connections.get(origin).is_some() || ports.has_delayed_read(cx.id, origin)
     }
 
     /// Removes the waiting reads of the connection of `origin`, and returns their origins for the caller to answer.
-    pub(crate) fn take_reads_of_connection(&mut self, origin: Origin) -> Vec<Origin> {
+    pub(super) fn take_of_connection(&mut self, origin: Origin) -> Vec<Origin> {
         let Some(connection) = Connection::of(origin) else { return Vec::new() };
-        let (reads, mut taken) = (&mut self.reads, Vec::new());
-        reads.connections.0.remove(&connection);
-        reads.waiting.retain(|read| {
+        let mut taken = Vec::new();
+        self.connections.0.remove(&connection);
+        self.waiting.retain(|read| {
             let is_taken = Connection::of(read.origin) == Some(connection);
             if is_taken {
-                reads.waiting_bytes -= read.body.len();
+                self.waiting_bytes -= read.body.len();
                 taken.push(read.origin);
             }
             !is_taken
@@ -83,18 +82,15 @@ impl Group {
 
     /// Whether a waiting read must stay behind an earlier one. The reads ahead of it must already be registered in
     /// `connections`.
-    pub(super) fn is_held_by_earlier_read(&self, origin: Origin, ports: &impl Ports) -> bool {
-        self.reads.connections.get(origin) == Some(true) || ports.has_delayed_read(self.cx.id, origin)
+    pub(super) fn is_held_by_earlier_read(&self, cx: &Context, origin: Origin, ports: &impl Ports) -> bool {
+        self.connections.get(origin) == Some(true) || ports.has_delayed_read(cx.id, origin)
     }
+}
 
-    /// Whether a read that keeps waiting holds up the later ones of its connection.
-    ///
-    /// A read that waits for a write of its session does not. Later reads wait for that write themselves, unless the
-    /// proxy has given it up. In that case the write may never arrive, and the proxy has resent this read.
-    pub(super) fn holds_later_reads(&self, read: &WaitingRead) -> bool {
-        match &self.cx.machine {
-            Machine::Partition(machine) => machine.is_applied(read.session, read.seq),
-            Machine::Meta(_) => false,
-        }
-    }
+/// Whether a read that keeps waiting holds up the later ones of its connection.
+///
+/// A read that waits for a write of its session does not. Later reads wait for that write themselves, unless the
+/// proxy has given it up. In that case the write may never arrive, and the proxy has resent this read.
+pub(super) fn holds_later_reads(cx: &Context, read: &WaitingRead) -> bool {
+    cx.partition().is_some_and(|machine| machine.is_applied(read.session, read.seq))
 }

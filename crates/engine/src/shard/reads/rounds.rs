@@ -2,7 +2,7 @@
 
 use super::Reads;
 use crate::clock::Now;
-use crate::shard::{Group, Ports};
+use crate::shard::{Context, Ports};
 
 /// Most ReadIndex requests of followers that a leader queues between turns. A follower repeats a dropped request.
 const FOLLOWER_REQUESTS_MAX: usize = 64;
@@ -108,72 +108,55 @@ impl Reads {
     pub(in crate::shard) fn forget_inflight_rounds(&mut self) {
         self.rounds.retain(|r| r.index.is_some());
     }
-}
 
-impl Group {
     /// Whether the lease or age is in use and more than half spent.
     #[inline]
-    pub(crate) fn must_renew(&self, now: Now) -> bool {
-        self.reads.is_used
-            && match self.cx.raft.is_leader() {
-                true => self.cx.lease.is_half_gone(self.cx.raft.term(), now.boot_us),
-                false => !self.reads.is_younger(self.reads.age_max_us / 2, now.boot_us),
+    pub(in crate::shard) fn must_renew(&self, cx: &Context, now: Now) -> bool {
+        self.is_used
+            && match cx.raft.is_leader() {
+                true => cx.lease.is_half_gone(cx.raft.term(), now.boot_us),
+                false => !self.is_younger(self.age_max_us / 2, now.boot_us),
             }
     }
 
     /// Renews a lease that was used lately, so that the next read needs no round trip. Returns whether the group has work.
-    pub(crate) fn keep_lease(&mut self, now: Now) -> bool {
-        let is_due = (self.reads.is_used || now.boot_us < self.reads.renews_until_us)
-            && self.cx.raft.is_leader()
-            && !self.cx.raft.is_singleton()
-            && self.cx.lease.is_half_gone(self.cx.raft.term(), now.boot_us);
+    pub(super) fn keep_lease(&mut self, cx: &mut Context, now: Now) -> bool {
+        let is_due = (self.is_used || now.boot_us < self.renews_until_us)
+            && cx.raft.is_leader()
+            && !cx.raft.is_singleton()
+            && cx.lease.is_half_gone(cx.raft.term(), now.boot_us);
         if is_due {
-            self.ask_quorum(now);
+            self.ask_quorum(cx, now);
         }
         is_due
     }
 
-    pub(super) fn start_quorum_round(&mut self, now: Now) {
-        if self.must_renew(now) || self.reads.needs_round() {
-            self.ask_quorum(now);
+    pub(super) fn start_quorum_round(&mut self, cx: &mut Context, now: Now) {
+        if self.must_renew(cx, now) || self.needs_round() {
+            self.ask_quorum(cx, now);
         }
-    }
-
-    /// The lowest number that a future round can have.
-    pub(crate) fn next_round(&self) -> u64 {
-        self.reads.last_round + 1
-    }
-
-    /// The number of the last round that was confirmed, and whose index is applied.
-    pub(crate) fn settled_round(&self) -> u64 {
-        self.reads.confirmed.0
     }
 
     /// Starts a leader's round, unless a recent one is in flight.
-    pub(crate) fn ask_quorum(&mut self, now: Now) {
+    pub(super) fn ask_quorum(&mut self, cx: &mut Context, now: Now) {
         // A new leader does not know the true commit index until an entry of its own term commits (Raft §8).
-        if self.cx.raft.is_own_term_committed()
-            && self.cx.lease.covers_node(now.boot_us)
-            && let Some(round) = self.reads.issue(now.boot_us)
+        if cx.raft.is_own_term_committed()
+            && cx.lease.covers_node(now.boot_us)
+            && let Some(round) = self.issue(now.boot_us)
         {
-            self.cx.counters.read_rounds += 1;
-            self.cx.raft.read_index(round);
+            cx.counters.read_rounds += 1;
+            cx.raft.read_index(round);
         }
     }
 
-    pub(super) fn start_follower_round(&mut self, now: Now, ports: &mut impl Ports) {
-        if (self.must_renew(now) || self.reads.needs_round())
-            && let Some(leader) = self.cx.raft.leader()
-            && let Some(round) = self.reads.issue(now.boot_us)
-            && let Some(node) = self.cx.node_of(leader)
+    pub(super) fn start_follower_round(&mut self, cx: &mut Context, now: Now, ports: &mut impl Ports) {
+        if (self.must_renew(cx, now) || self.needs_round())
+            && let Some(leader) = cx.raft.leader()
+            && let Some(round) = self.issue(now.boot_us)
+            && let Some(node) = cx.node_of(leader)
         {
-            ports.send(
-                self.cx.id,
-                self.cx.incarnation,
-                node,
-                &self.cx.raft.request_read_index(leader, round),
-            );
-            self.cx.counters.read_rounds += 1;
+            ports.send(cx.id, cx.incarnation, node, &cx.raft.request_read_index(leader, round));
+            cx.counters.read_rounds += 1;
         }
     }
 }

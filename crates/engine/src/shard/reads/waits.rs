@@ -43,7 +43,7 @@ impl Context {
         }
     }
 
-    /// Like [`Group::slot_waits`], for an encoded read.
+    /// Like [`Self::slot_waits`], for an encoded read.
     #[inline(always)]
     pub(super) fn slot_waits_of(&self, read: &[u8]) -> SlotWaits {
         self.slot_waits(|machine| slots_of(read, machine.slots(), machine.store().implied_tags()))
