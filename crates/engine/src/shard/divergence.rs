@@ -10,7 +10,8 @@
 //! A follower that gets a new leader answers no read until it has compared its earlier entries with that leader's.
 
 use super::raft::{Fingerprint, Message};
-use super::{Group, Machine};
+use super::rounds::Unpersisted;
+use super::{Context, Machine};
 use ringfort_wire::ClusterMap;
 use std::collections::VecDeque;
 use std::hash::Hasher as _;
@@ -71,34 +72,34 @@ struct IgnoredLeader {
     silent_ticks: u64,
 }
 
-impl Group {
+impl Divergence {
     /// Whether another replica has ever contradicted this one.
-    pub fn was_contradicted(&self) -> bool {
-        self.divergence.was_contradicted
+    pub(super) fn was_contradicted(&self) -> bool {
+        self.was_contradicted
     }
 
     /// Whether a majority follows a leader that contradicts this replica, which therefore can never catch up.
-    pub(crate) fn is_in_minority(&self) -> bool {
-        self.divergence.ignored.as_ref().is_some_and(|ignored| ignored.beats >= MINORITY_BEATS)
+    pub(super) fn is_in_minority(&self) -> bool {
+        self.ignored.as_ref().is_some_and(|ignored| ignored.beats >= MINORITY_BEATS)
     }
 
     /// Whether this follower's state includes entries that may differ from its leader's, so that it must not be read.
     #[inline]
-    pub(super) fn has_uncompared_entries(&self) -> bool {
-        let Comparison { earlier_index, compared_index, .. } = self.divergence.comparison;
-        compared_index < earlier_index.min(self.cx.raft.applied_index())
+    pub(super) fn has_uncompared_entries(&self, cx: &Context) -> bool {
+        let Comparison { earlier_index, compared_index, .. } = self.comparison;
+        compared_index < earlier_index.min(cx.raft.applied_index())
     }
 
     /// Whether a message must be dropped, because its sender contradicts what this replica has committed.
-    pub(super) fn ignores(&mut self, message: &Message) -> bool {
+    pub(super) fn ignores(&mut self, cx: &mut Context, unpersisted: &Unpersisted, message: &Message) -> bool {
         let leader = message.leader();
         // A leader of an older term proves nothing, because its entries may have been replaced since. Its message must still
         // reach Raft, which answers with the newer term. Otherwise a diverged replica with the highest term would never get a
         // leader to compare itself with.
-        if leader.is_some_and(|(_, term)| term < self.cx.raft.term()) {
+        if leader.is_some_and(|(_, term)| term < cx.raft.term()) {
             return false;
         }
-        if let Some(ignored) = &mut self.divergence.ignored {
+        if let Some(ignored) = &mut self.ignored {
             if leader == Some(ignored.leader) {
                 (ignored.is_heard, ignored.silent_ticks) = (true, 0);
                 return true;
@@ -109,42 +110,33 @@ impl Group {
         }
         // If the candidate has applied more, only the vote can show a difference, so its fingerprint must be current.
         if message.is_vote_request() {
-            self.refresh_fingerprint();
+            self.refresh_fingerprint(cx, unpersisted);
         }
-        let is_contradicted = message.fingerprint().is_some_and(|other| self.differs_from(other))
-            || leader.is_some() && self.cx.raft.contradicts_committed(message);
+        let is_contradicted =
+            message.fingerprint().is_some_and(|other| self.differs_from(cx, unpersisted, other))
+                || leader.is_some() && cx.raft.contradicts_committed(message);
         if is_contradicted {
-            self.record_contradiction(message.from(), leader);
+            self.record_contradiction(cx, message.from(), leader);
         } else if leader.is_some() {
-            self.record_comparison(message);
+            self.record_comparison(cx, message);
         }
         is_contradicted
     }
 
-    /// The replica id and the term of the leader that this replica follows.
-    fn followed_leader(&self) -> Option<(u64, u64)> {
-        self.cx
-            .raft
-            .leader()
-            .filter(|_| !self.cx.raft.is_leader())
-            .map(|leader| (leader, self.cx.raft.term()))
-    }
-
-    fn restart_comparison(&mut self) {
-        self.divergence.comparison =
-            Comparison { earlier_index: self.cx.raft.last_index(), ..Comparison::default() };
+    fn restart_comparison(&mut self, cx: &Context) {
+        self.comparison = Comparison { earlier_index: cx.raft.last_index(), ..Comparison::default() };
     }
 
     /// Records how much is proved by a leader's message that has not contradicted this replica.
-    fn record_comparison(&mut self, message: &Message) {
-        if message.leader() != self.followed_leader() {
-            self.restart_comparison();
+    fn record_comparison(&mut self, cx: &Context, message: &Message) {
+        if message.leader() != followed_leader(cx) {
+            self.restart_comparison(cx);
         }
         if !message.is_heartbeat() {
             return;
         }
-        let applied = self.cx.raft.applied_index();
-        let comparison = &mut self.divergence.comparison;
+        let applied = cx.raft.applied_index();
+        let comparison = &mut self.comparison;
         match message.fingerprint() {
             // The oldest fingerprint is kept, because a follower under load may never reach the newest one.
             Some(other) if other.index > applied => comparison.pending = comparison.pending.or(Some(other)),
@@ -155,68 +147,67 @@ impl Group {
     }
 
     /// Compares the leader's fingerprint that was ahead of this follower, once the follower has applied as far.
-    fn compare_pending(&mut self) {
-        let applied = self.cx.raft.applied_index();
-        let Some(other) = self.divergence.comparison.pending.take_if(|other| other.index <= applied) else {
+    fn compare_pending(&mut self, cx: &mut Context, unpersisted: &Unpersisted) {
+        let applied = cx.raft.applied_index();
+        let Some(other) = self.comparison.pending.take_if(|other| other.index <= applied) else {
             return;
         };
-        let Some(leader) = self.followed_leader() else { return };
-        if self.differs_from(other) {
-            self.record_contradiction(leader.0, Some(leader));
+        let Some(leader) = followed_leader(cx) else { return };
+        if self.differs_from(cx, unpersisted, other) {
+            self.record_contradiction(cx, leader.0, Some(leader));
         } else {
-            let comparison = &mut self.divergence.comparison;
+            let comparison = &mut self.comparison;
             comparison.compared_index = comparison.compared_index.max(other.index);
         }
     }
 
     #[cold]
-    fn record_contradiction(&mut self, from: u64, leader: Option<(u64, u64)>) {
-        if !std::mem::replace(&mut self.divergence.was_contradicted, true) {
-            let other = self.cx.node_of(from).map_or("", |node| &node.0);
+    fn record_contradiction(&mut self, cx: &mut Context, from: u64, leader: Option<(u64, u64)>) {
+        if !std::mem::replace(&mut self.was_contradicted, true) {
+            let other = cx.node_of(from).map_or("", |node| &node.0);
             ringfort_net::event!(WARN,
-                group = %self.cx.id, other,
+                group = %cx.id, other,
                 "another node has committed other entries than this one; they cannot form a majority together"
             );
         }
         if let Some(leader @ (_, term)) = leader {
-            self.divergence.ignored =
-                Some(IgnoredLeader { leader, is_heard: false, beats: 0, silent_ticks: 0 });
+            self.ignored = Some(IgnoredLeader { leader, is_heard: false, beats: 0, silent_ticks: 0 });
             // A read may still wait for an index that this leader has confirmed.
-            self.restart_comparison();
+            self.restart_comparison(cx);
             // Without a leader, this replica asks for no further read index, and the fast path takes no entry.
-            self.cx.raft.forget_leader(term);
+            cx.raft.forget_leader(term);
             // The leader's lease may still rely on an earlier answer.
-            self.cx.raft.withhold_vote();
+            cx.raft.withhold_vote();
         }
     }
 
-    fn differs_from(&self, other: Fingerprint) -> bool {
-        other != self.cx.raft.fingerprint()
-            && self.fingerprint_at(other.index).is_some_and(|own| own != other)
+    fn differs_from(&self, cx: &Context, unpersisted: &Unpersisted, other: Fingerprint) -> bool {
+        other != cx.raft.fingerprint()
+            && self.fingerprint_at(cx, unpersisted, other.index).is_some_and(|own| own != other)
     }
 
     /// Returns `None` if this replica has not applied the entry at `index`, or no longer knows its state there.
-    fn fingerprint_at(&self, index: u64) -> Option<Fingerprint> {
-        let applied = self.cx.raft.applied_index();
+    fn fingerprint_at(&self, cx: &Context, unpersisted: &Unpersisted, index: u64) -> Option<Fingerprint> {
+        let applied = cx.raft.applied_index();
         // While a snapshot is being installed, the state is ahead of the applied index.
-        if applied < index || self.unpersisted.has_snapshot() {
+        if applied < index || unpersisted.has_snapshot() {
             return None;
         }
-        let digest = match &self.cx.machine {
+        let digest = match &cx.machine {
             Machine::Partition(machine) => machine.history().digest_at(index),
             Machine::Meta(machine) if index == applied => machine.map().map(digest_of_map),
-            Machine::Meta(_) => return self.divergence.maps.iter().rfind(|map| map.index == index).copied(),
+            Machine::Meta(_) => return self.maps.iter().rfind(|map| map.index == index).copied(),
         }?;
         Some(Fingerprint { index, digest })
     }
 
     /// In the meta group, remembers the state after the entry at `index`, which has just been applied.
     #[inline]
-    pub(super) fn remember_map(&mut self, index: u64) {
-        if let Machine::Meta(machine) = &self.cx.machine
+    pub(super) fn remember_map(&mut self, cx: &Context, index: u64) {
+        if let Machine::Meta(machine) = &cx.machine
             && let Some(map) = machine.map()
         {
-            let maps = &mut self.divergence.maps;
+            let maps = &mut self.maps;
             if maps.len() == MAPS_MAX {
                 maps.pop_front();
             }
@@ -224,31 +215,35 @@ impl Group {
         }
     }
 
-    pub(super) fn tick_divergence(&mut self, ticks: u64, is_beat: bool) {
-        self.compare_pending();
-        let divergence = &mut self.divergence;
-        if let Some(ignored) = &mut divergence.ignored {
+    pub(super) fn tick(&mut self, cx: &mut Context, unpersisted: &Unpersisted, ticks: u64, is_beat: bool) {
+        self.compare_pending(cx, unpersisted);
+        if let Some(ignored) = &mut self.ignored {
             // Heartbeats that were queued somewhere and arrive together count once.
             ignored.beats += u32::from(is_beat && std::mem::take(&mut ignored.is_heard));
             ignored.silent_ticks += ticks;
-            divergence.ignored.take_if(|ignored| ignored.silent_ticks > NO_VOTE_TICKS);
+            self.ignored.take_if(|ignored| ignored.silent_ticks > NO_VOTE_TICKS);
         }
-        divergence.fingerprint_ticks = divergence.fingerprint_ticks.saturating_sub(ticks);
+        self.fingerprint_ticks = self.fingerprint_ticks.saturating_sub(ticks);
         // An election needs a current fingerprint, above all after the replay at a start. So does a heartbeat, for which the
         // reads of a new follower wait.
-        let is_needed = self.cx.raft.leader().is_none() || is_beat && self.cx.raft.is_leader();
-        if is_needed || divergence.fingerprint_ticks == 0 {
-            self.refresh_fingerprint();
+        let is_needed = cx.raft.leader().is_none() || is_beat && cx.raft.is_leader();
+        if is_needed || self.fingerprint_ticks == 0 {
+            self.refresh_fingerprint(cx, unpersisted);
         }
     }
 
-    fn refresh_fingerprint(&mut self) {
-        let applied = self.cx.raft.applied_index();
-        if applied != self.cx.raft.fingerprint().index {
-            self.divergence.fingerprint_ticks = FINGERPRINT_TICKS;
-            self.cx.raft.set_fingerprint(self.fingerprint_at(applied).unwrap_or_default());
+    fn refresh_fingerprint(&mut self, cx: &mut Context, unpersisted: &Unpersisted) {
+        let applied = cx.raft.applied_index();
+        if applied != cx.raft.fingerprint().index {
+            self.fingerprint_ticks = FINGERPRINT_TICKS;
+            cx.raft.set_fingerprint(self.fingerprint_at(cx, unpersisted, applied).unwrap_or_default());
         }
     }
+}
+
+/// The replica id and the term of the leader that this replica follows.
+fn followed_leader(cx: &Context) -> Option<(u64, u64)> {
+    cx.raft.leader().filter(|_| !cx.raft.is_leader()).map(|leader| (leader, cx.raft.term()))
 }
 
 /// Digests the parts of a map that every version stores alike. The map's JSON may differ between versions.

@@ -574,16 +574,16 @@ impl Group {
     /// Advances the clock by `ticks`. A leader sends heartbeats if `is_beat` is set. Returns whether the group has work
     /// to do.
     pub(crate) fn tick(&mut self, ticks: u64, is_beat: bool, ports: &mut impl Ports) -> bool {
-        self.tick_divergence(ticks, is_beat);
+        self.divergence.tick(&mut self.cx, &self.unpersisted, ticks, is_beat);
         // An election cannot end before this replica's vote, or its request for votes, has left.
-        self.cx.raft.tick(if self.has_unsent_vote() { 0 } else { ticks }, is_beat);
+        self.cx.raft.tick(if self.unpersisted.has_unsent_vote(&self.cx) { 0 } else { ticks }, is_beat);
         self.cx.long.tick(ticks, ports);
         self.scripts.tick(&self.cx, ticks);
         self.memory.tick(&mut self.cx, &mut self.expiry, ticks);
         if self.transactions.has_any(&self.cx) {
             self.age_transactions(ticks, ports);
         }
-        self.send_heartbeats(ports);
+        self.unpersisted.send_heartbeats(&mut self.cx, ports);
         self.leadership.tick(ticks, &self.cx.raft);
         // A leader that is slow or cannot write holds up the whole group, so it tries to transfer leadership.
         if !self.cx.raft.fitness().is_fit() && self.cx.raft.is_leader() {
@@ -606,7 +606,7 @@ impl Group {
 
     /// Handles a message from a peer. Returns whether the group has work to do.
     pub fn step(&mut self, message: Message, ports: &mut impl Ports) -> bool {
-        if self.ignores(&message) {
+        if self.divergence.ignores(&mut self.cx, &self.unpersisted, &message) {
             return self.has_work();
         }
         let is_heartbeat = message.is_heartbeat();
@@ -628,7 +628,7 @@ impl Group {
             if let Some((replica, is_response, figure)) = report {
                 self.memory.take_report(&mut self.cx, replica, is_response, figure);
             }
-            self.send_heartbeats(ports);
+            self.unpersisted.send_heartbeats(&mut self.cx, ports);
         }
         !is_heartbeat || self.has_work()
     }

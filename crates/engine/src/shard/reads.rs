@@ -662,7 +662,7 @@ impl Group {
             self.read(ask, now, ports, executed);
         }
         self.refuse_if_sealed(ports);
-        if self.cx.raft.is_leader() || !self.has_uncompared_entries() {
+        if self.cx.raft.is_leader() || !self.divergence.has_uncompared_entries(&self.cx) {
             self.reads.settle(self.cx.raft.applied_index());
         }
         self.reads.serve_waiting(&mut self.cx, &self.scripts, now, ports, executed);

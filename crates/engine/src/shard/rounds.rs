@@ -1,7 +1,7 @@
 //! A group's share of one worker round: what is appended to the log, what is sent and when, and what is applied.
 
 use super::raft::{self, Committed, FastMessage, Message, Round};
-use super::{ApplyError, Group, Machine, Ports};
+use super::{ApplyError, Context, Group, Machine, Ports};
 use crate::log::LogEntry;
 use ringfort_store::{KeyLocation, Store};
 use std::collections::VecDeque;
@@ -31,6 +31,37 @@ pub(super) struct Unpersisted {
 impl Unpersisted {
     pub(super) fn has_snapshot(&self) -> bool {
         self.installing.is_some()
+    }
+
+    fn send_or_hold(&mut self, cx: &mut Context, round: &Round, ports: &mut impl Ports) {
+        let is_term_durable = self.hard_state_round.is_none();
+        for message in cx.raft.take_messages() {
+            // Votes and acknowledgements wait for the disk, or a crash could undo what they promise. A heartbeat
+            // response promises only its term.
+            if round.holds_messages && !(is_term_durable && message.is_heartbeat_response()) {
+                self.messages.push_back((round.number, message));
+            } else if let Some(node) = cx.replicas.node_of(message.to()) {
+                ports.send(cx.id, cx.incarnation, node, &message);
+            }
+        }
+    }
+
+    /// Sends pending heartbeats and heartbeat responses without a full round, if no other message is pending and the
+    /// term is durable.
+    pub(super) fn send_heartbeats(&self, cx: &mut Context, ports: &mut impl Ports) {
+        if !cx.raft.has_messages() || self.hard_state_round.is_some() {
+            return;
+        }
+        for message in cx.raft.take_heartbeats() {
+            if let Some(node) = cx.replicas.node_of(message.to()) {
+                ports.send(cx.id, cx.incarnation, node, &message);
+            }
+        }
+    }
+
+    /// Whether an election is open, and this replica's term or vote in it waits for the disk.
+    pub(super) fn has_unsent_vote(&self, cx: &Context) -> bool {
+        self.hard_state_round.is_some() && cx.raft.leader().is_none()
     }
 }
 
@@ -76,7 +107,7 @@ impl Group {
             self.unpersisted.hard_state_round = Some(round.number);
         }
         if self.cx.raft.has_messages() {
-            self.send_or_hold(&round, ports);
+            self.unpersisted.send_or_hold(&mut self.cx, &round, ports);
         }
         if let Some((index, _)) = round.snapshot {
             self.unpersisted.installing = Some((round.number, index));
@@ -84,32 +115,6 @@ impl Group {
             self.give_up_long_work(ports);
         }
         Some(round)
-    }
-
-    fn send_or_hold(&mut self, round: &Round, ports: &mut impl Ports) {
-        let is_term_durable = self.unpersisted.hard_state_round.is_none();
-        for message in self.cx.raft.take_messages() {
-            // Votes and acknowledgements wait for the disk, or a crash could undo what they promise. A heartbeat
-            // response promises only its term.
-            if round.holds_messages && !(is_term_durable && message.is_heartbeat_response()) {
-                self.unpersisted.messages.push_back((round.number, message));
-            } else if let Some(node) = self.cx.replicas.node_of(message.to()) {
-                ports.send(self.cx.id, self.cx.incarnation, node, &message);
-            }
-        }
-    }
-
-    /// Sends pending heartbeats and heartbeat responses without a full round, if no other message is pending and the
-    /// term is durable.
-    pub(super) fn send_heartbeats(&mut self, ports: &mut impl Ports) {
-        if !self.cx.raft.has_messages() || self.unpersisted.hard_state_round.is_some() {
-            return;
-        }
-        for message in self.cx.raft.take_heartbeats() {
-            if let Some(node) = self.cx.replicas.node_of(message.to()) {
-                ports.send(self.cx.id, self.cx.incarnation, node, &message);
-            }
-        }
     }
 
     /// Takes the committed entries if a full round would yield nothing else. If it returns `true`,
@@ -126,11 +131,6 @@ impl Group {
     /// Whether messages wait for [`Group::persisted`]. If none does, a round with nothing for the log needs no such call.
     pub(crate) fn holds_messages(&self) -> bool {
         !self.unpersisted.messages.is_empty()
-    }
-
-    /// Whether an election is open, and this replica's term or vote in it waits for the disk.
-    pub(super) fn has_unsent_vote(&self) -> bool {
-        self.unpersisted.hard_state_round.is_some() && self.cx.raft.leader().is_none()
     }
 
     /// The committed entries that [`Group::apply_taken`] is about to apply.

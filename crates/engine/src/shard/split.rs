@@ -10,7 +10,7 @@
 use super::machine::{PartitionMachine, SealStep};
 use super::memory::Change;
 use super::write_queue::Batch;
-use super::{Access, Group, Machine, Origin, Ports, Submission};
+use super::{Access, Context, Group, Machine, Origin, Ports, Submission};
 use ringfort_cluster::meta::recover::first_index;
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::leads::LeaderTerm;
@@ -74,6 +74,47 @@ pub(super) struct Sealing {
     proposed_index: u64,
 }
 
+impl Sealing {
+    /// Whether this replica is sealed, or leads and has a seal in flight.
+    #[inline]
+    pub(super) fn is_active(&self, cx: &Context) -> bool {
+        self.proposed_index != 0 || cx.is_sealed()
+    }
+
+    /// Whether [`Group::next_seal_entry`] takes the place of the usual proposals.
+    #[inline]
+    pub(super) fn is_next(&self, cx: &Context) -> bool {
+        self.is_active(cx) || self.wanted.is_some() && self.due_step(cx).is_some()
+    }
+
+    /// Whether [`Group::next_seal_entry`] has something to do.
+    #[cold]
+    pub(super) fn has_work(&self, cx: &Context) -> bool {
+        self.is_step_applied(cx)
+            || can_refuse(cx) && !cx.writes.queue.is_empty()
+            || self.due_step(cx).is_some()
+    }
+
+    fn is_step_applied(&self, cx: &Context) -> bool {
+        (1..=cx.raft.applied_index()).contains(&self.proposed_index)
+    }
+
+    /// The wanted step, if it can be proposed now and would take effect on the applied state.
+    #[cold]
+    fn due_step(&self, cx: &Context) -> Option<SealStep> {
+        let (step, machine) = (self.wanted?, cx.partition()?);
+        let is_next = match cx.is_sealed() {
+            true => cx.writes.inflight.is_empty(),
+            false => cx.writes.queue.next_batch() > self.after_batch,
+        };
+        let can_propose = cx.raft.is_leader()
+            && cx.raft.is_own_term_applied()
+            && !cx.raft.is_transferring()
+            && self.proposed_index == 0;
+        (is_next && can_propose && machine.is_effective(step)).then_some(step)
+    }
+}
+
 impl Group {
     /// Makes a leader log the seal of an attempt, as soon as no slot has a queue. Level-triggered: call it periodically.
     /// Returns whether the group has work to do.
@@ -84,16 +125,16 @@ impl Group {
             self.sealing.wanted = wanted;
             self.sealing.after_batch = self.cx.writes.queue.last_batch();
         }
-        self.has_seal_work()
+        self.sealing.has_work(&self.cx)
     }
 
     /// Like [`Group::request_seal`], once all attempts up to `number` are cancelled: lifts a seal of any of them.
     pub(crate) fn request_unseal(&mut self, number: u64) -> bool {
         // The seal of a later attempt replaces an earlier one.
         if !matches!(self.sealing.wanted, Some(SealStep::Seal(seal)) if seal.number > number) {
-            self.sealing.wanted = self.is_sealing().then_some(SealStep::Unseal(number));
+            self.sealing.wanted = self.sealing.is_active(&self.cx).then_some(SealStep::Unseal(number));
         }
-        self.has_seal_work()
+        self.sealing.has_work(&self.cx)
     }
 
     /// The seal that this replica has applied.
@@ -105,7 +146,7 @@ impl Group {
     /// Whether this replica is sealed, or leads and has a seal in flight.
     #[inline]
     pub fn is_sealing(&self) -> bool {
-        self.sealing.proposed_index != 0 || self.cx.is_sealed()
+        self.sealing.is_active(&self.cx)
     }
 
     /// The largest factor by which the state can be divided in memory.
@@ -158,30 +199,16 @@ impl Group {
             && self.cx.partition().is_some_and(PartitionMachine::has_parent)
     }
 
-    /// Whether [`Group::next_seal_entry`] takes the place of the usual proposals.
-    #[inline]
-    pub(super) fn is_seal_next(&self) -> bool {
-        self.is_sealing() || self.sealing.wanted.is_some() && self.due_seal_step().is_some()
-    }
-
-    /// Whether [`Group::next_seal_entry`] has something to do.
-    #[cold]
-    pub(super) fn has_seal_work(&self) -> bool {
-        self.is_seal_step_applied()
-            || self.can_refuse() && !self.cx.writes.queue.is_empty()
-            || self.due_seal_step().is_some()
-    }
-
     /// Finishes the last `Seal` or `Unseal`, and returns the entry of the next one if that is due.
     #[cold]
     pub(super) fn next_seal_entry(&mut self, ports: &mut impl Ports) -> Option<(Batch, Change)> {
-        if self.is_seal_step_applied() {
+        if self.sealing.is_step_applied(&self.cx) {
             self.sealing.proposed_index = 0;
             // No further entry would carry the commit index, and all clients wait for the slowest follower.
             self.cx.raft.followers().iter().for_each(|follower| self.cx.raft.send_commit(follower.replica));
         }
         self.refuse_if_sealed(ports);
-        let step = self.due_seal_step()?;
+        let step = self.sealing.due_step(&self.cx)?;
         if self.cx.is_sealed() {
             // A new leader may have proposed a limit before it met the seal, and must not take that for applied.
             self.memory.reset_for_new_term(std::iter::empty());
@@ -203,7 +230,7 @@ impl Group {
     /// Refuses the queued writes and the waiting reads of a sealed replica.
     #[inline]
     pub(super) fn refuse_if_sealed(&mut self, ports: &mut impl Ports) {
-        if self.can_refuse() {
+        if can_refuse(&self.cx) {
             self.refuse_waiters(ports);
         }
     }
@@ -223,30 +250,11 @@ impl Group {
         }
         self.reads.refuse_sealed(self.cx.id, ports);
     }
+}
 
-    #[inline]
-    fn can_refuse(&self) -> bool {
-        self.cx.is_sealed() && self.cx.writes.inflight.is_empty()
-    }
-
-    fn is_seal_step_applied(&self) -> bool {
-        (1..=self.cx.raft.applied_index()).contains(&self.sealing.proposed_index)
-    }
-
-    /// The wanted step, if it can be proposed now and would take effect on the applied state.
-    #[cold]
-    fn due_seal_step(&self) -> Option<SealStep> {
-        let (step, machine) = (self.sealing.wanted?, self.cx.partition()?);
-        let is_next = match self.cx.is_sealed() {
-            true => self.cx.writes.inflight.is_empty(),
-            false => self.cx.writes.queue.next_batch() > self.sealing.after_batch,
-        };
-        let can_propose = self.cx.raft.is_leader()
-            && self.cx.raft.is_own_term_applied()
-            && !self.cx.raft.is_transferring()
-            && self.sealing.proposed_index == 0;
-        (is_next && can_propose && machine.is_effective(step)).then_some(step)
-    }
+#[inline]
+fn can_refuse(cx: &Context) -> bool {
+    cx.is_sealed() && cx.writes.inflight.is_empty()
 }
 
 fn refuse_writes<'a>(

@@ -158,6 +158,15 @@ impl Group {
         let count = count_slots(stuck().map(|(_, _, names)| names)) as u64;
         Some(StuckSlots { partition, slots: count, slot: names.first()?.slot(), home, since_ms })
     }
+
+    /// Whether another replica has ever contradicted this one.
+    pub fn was_contradicted(&self) -> bool {
+        self.divergence.was_contradicted()
+    }
+
+    pub(crate) fn is_in_minority(&self) -> bool {
+        self.divergence.is_in_minority()
+    }
 }
 
 /// The number of slots that `holds` have, whole or in part.

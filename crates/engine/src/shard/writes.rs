@@ -142,7 +142,7 @@ impl Group {
         self.cx.raft.is_leader()
             && self.cx.writes.queue.bytes() < self.cx.limits.queue_bytes / 2
             && !self.has_overdue_script()
-            && !self.is_sealing()
+            && !self.sealing.is_active(&self.cx)
     }
 
     /// Queues a command without a session, whose `body_bytes` are encoded straight into the entry.
@@ -164,8 +164,8 @@ impl Group {
 
     /// Whether queued writes, deletions of expired keys or evictions could be proposed now.
     pub(crate) fn has_proposable(&self) -> bool {
-        if self.is_seal_next() {
-            return self.has_seal_work();
+        if self.sealing.is_next(&self.cx) {
+            return self.sealing.has_work(&self.cx);
         }
         (!self.cx.writes.queue.is_empty()
             && (!self.expiry.are_writes_held(&self.cx) && !self.memory.holds_writes()
@@ -223,7 +223,7 @@ impl Group {
         }
         self.check_role(ports);
         while self.has_proposable() {
-            let (mut batch, change) = if self.is_seal_next() {
+            let (mut batch, change) = if self.sealing.is_next(&self.cx) {
                 let Some(step) = self.next_seal_entry(ports) else { continue };
                 step
             } else {
@@ -400,7 +400,7 @@ impl Group {
         self.cx.long.count_work(self.cx.long.turns.spent - spent_before, entry.data.len());
         // Check again: an operation in the entry can raise the meta group's level.
         check_level(self.cx.machine.level())?;
-        self.remember_map(entry.index);
+        self.divergence.remember_map(&self.cx, entry.index);
         let commits = if let Machine::Partition(m) = &mut self.cx.machine { m.take_new_commits() } else { 0 };
         // Only the proposer counts commits, evictions, expiries and lookups, so that each is counted once per cluster.
         if is_own {

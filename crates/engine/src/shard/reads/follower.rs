@@ -48,7 +48,7 @@ impl Group {
         executed: &mut ExecutedReads,
     ) -> bool {
         // A comparison counts only for the leader that this replica follows.
-        if self.cx.raft.leader().is_none() || self.has_uncompared_entries() {
+        if self.cx.raft.leader().is_none() || self.divergence.has_uncompared_entries(&self.cx) {
             return false;
         }
         let Machine::Partition(machine) = &self.cx.machine else { return false };
