@@ -49,7 +49,7 @@ impl Group {
     /// The version of one key at `now`; `None` for the meta group.
     #[inline]
     pub(crate) fn version_at(&self, location: KeyLocation, key: &[u8], now: Now) -> Option<Version> {
-        let Machine::Partition(machine) = &self.cx.machine else { return None };
+        let machine = self.cx.partition()?;
         Some(machine.version_at(location, key, self.cx.time_ms(now)))
     }
 

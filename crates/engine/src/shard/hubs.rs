@@ -37,12 +37,12 @@ impl Group {
     /// The state and the partition's time (ms), if this replica leads, has applied all earlier leaders' entries, and
     /// has neither a seal nor an entry partly applied.
     pub(crate) fn settled_state(&self, now: Now) -> Option<(&PartitionMachine, u64)> {
-        let Machine::Partition(machine) = &self.cx.machine else { return None };
+        let machine = self.cx.partition()?;
         (self.cx.raft.is_leader()
             && self.cx.raft.is_own_term_applied()
             && !self.cx.long.is_busy()
             && !self.cx.is_sealed())
-        .then(|| (&**machine, self.cx.time_ms(now)))
+        .then(|| (machine, self.cx.time_ms(now)))
     }
 
     /// Whether any key is marked as awaited.
@@ -67,10 +67,7 @@ impl Group {
 
     /// The runs up to log index `index` whose messages no hub has confirmed.
     pub(crate) fn lost_runs(&self, index: u64) -> LossTimes {
-        match &self.cx.machine {
-            Machine::Partition(machine) => machine.lost_runs(index),
-            Machine::Meta(_) => LossTimes::default(),
-        }
+        self.cx.partition().map(|machine| machine.lost_runs(index)).unwrap_or_default()
     }
 
     /// Sets which classes of changes the store records.
@@ -99,16 +96,10 @@ impl Group {
     /// Whether the store has dropped the changes of a script or transaction since the last call, because they were too
     /// many.
     pub(crate) fn take_changes_gap(&mut self) -> bool {
-        match &mut self.cx.machine {
-            Machine::Partition(machine) => machine.take_changes_gap(),
-            Machine::Meta(_) => false,
-        }
+        self.partition_mut().is_some_and(PartitionMachine::take_changes_gap)
     }
 
     pub(crate) fn take_changes(&mut self) -> Vec<Change> {
-        match &mut self.cx.machine {
-            Machine::Partition(machine) => machine.take_changes(),
-            Machine::Meta(_) => Vec::new(),
-        }
+        self.partition_mut().map(PartitionMachine::take_changes).unwrap_or_default()
     }
 }

@@ -11,6 +11,20 @@
 //!
 //! [`Group::resume`] runs one slice of a command that spans several turns; see [`long`].
 //!
+//! # The parts
+//! [`Group`] has one struct for each subject, and only that subject's module sees the struct's fields:
+//!
+//! - `Leadership` (`handover.rs`) decides when to transfer leadership, and to whom;
+//! - `Reads` holds the waiting reads and the ReadIndex rounds;
+//! - `Memory` admits writes and evicts, and `Expiry` deletes expired keys;
+//! - `Transactions` serves the transactions over several slots, and `ScriptMonitor` watches long scripts;
+//! - `Sealing` (`split.rs`) stops the partition for a split, and `Divergence` compares the replica with the others;
+//! - `Unpersisted` (`rounds.rs`) holds messages back until the log is durable.
+//!
+//! They share only the `Context`, which has Raft, the machine, the time, the lease, the `Writes` and the `Long` work. A
+//! part's methods take it and those other parts that they need. What the worker calls, and what involves several parts, is
+//! a method of [`Group`], in the module of its subject.
+//!
 //! # Invariants
 //! - `applied <= committed <= last`; log time goes back only when nothing is left that has expired by it.
 //! - Each [`Origin`] gets at most one reply, and a write gets it only after its entry is applied. Under
@@ -58,7 +72,7 @@ pub(crate) mod transactions;
 mod write_queue;
 mod writes;
 
-use crate::clock::{ClusterTime, Now, Trust};
+use crate::clock::{ClusterTime, Now};
 use crate::log::LogEntry;
 use context::Context;
 pub use divergence::Diverged;
@@ -418,6 +432,15 @@ impl Group {
         &self.cx.machine
     }
 
+    /// The partition's state machine; `None` for the meta group.
+    #[inline]
+    pub(crate) fn partition_mut(&mut self) -> Option<&mut PartitionMachine> {
+        match &mut self.cx.machine {
+            Machine::Partition(machine) => Some(machine),
+            Machine::Meta(_) => None,
+        }
+    }
+
     /// The Raft engine.
     pub fn raft(&self) -> &Raft {
         &self.cx.raft
@@ -566,11 +589,6 @@ impl Group {
         }
     }
 
-    /// Starts an election now: the first leader of a new cluster need not wait for a timeout.
-    pub(crate) fn campaign(&mut self) {
-        self.cx.raft.campaign();
-    }
-
     /// Advances the clock by `ticks`. A leader sends heartbeats if `is_beat` is set. Returns whether the group has work
     /// to do.
     pub(crate) fn tick(&mut self, ticks: u64, is_beat: bool, ports: &mut impl Ports) -> bool {
@@ -640,15 +658,9 @@ impl Group {
         }
     }
 
-    /// Reports whether the snapshot for `replica` was delivered.
-    pub(crate) fn snapshot_sent(&mut self, replica: u64, is_delivered: bool) {
-        self.cx.raft.report_snapshot(replica, is_delivered);
-    }
-
     /// Frees a bounded amount of the memory of deleted keys, and returns whether work may remain.
     pub(crate) fn reclaim(&mut self) -> bool {
-        let Machine::Partition(machine) = &mut self.cx.machine else { return false };
-        machine.reclaim(RECLAIM_STEPS)
+        self.partition_mut().is_some_and(|machine| machine.reclaim(RECLAIM_STEPS))
     }
 
     /// Has [`Self::reclaim`] move the values that can keep sparse pages of the allocator resident.

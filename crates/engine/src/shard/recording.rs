@@ -4,7 +4,6 @@
 //! A recording has all units of every entry above [`Recording::start`] that its replica has applied. Whatever loses
 //! units moves that index past them, so a feed finds a gap and never skips one.
 
-use super::machine::PartitionMachine;
 use super::{Group, Machine};
 use ringfort_wire::feed::{Answer, Cursor, History, Progress, RecordedEntry};
 use std::collections::VecDeque;
@@ -189,14 +188,6 @@ impl Drop for Recording {
 }
 
 impl Group {
-    /// The state machine, for its recording; `None` for the meta group.
-    pub(crate) fn recorded_machine(&mut self) -> Option<&mut PartitionMachine> {
-        match &mut self.cx.machine {
-            Machine::Partition(machine) => Some(machine),
-            Machine::Meta(_) => None,
-        }
-    }
-
     /// The history of what this replica has applied, from the index `from` on.
     pub(crate) fn history(&self, from: u64) -> History {
         let Machine::Partition(machine) = &self.cx.machine else { return History::default() };
@@ -205,7 +196,7 @@ impl Group {
 
     /// What this replica has recorded, and how far that reaches.
     pub(crate) fn recording(&self) -> Option<(&Recording, Progress)> {
-        let Machine::Partition(machine) = &self.cx.machine else { return None };
+        let machine = self.cx.partition()?;
         let (recording, applied) = (machine.recording()?, self.cx.raft.applied_index());
         let is_leader = self.cx.raft.is_leader()
             && self.cx.raft.is_own_term_applied()

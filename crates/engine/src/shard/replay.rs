@@ -28,9 +28,4 @@ impl Group {
             self.cx.long.hold(entry);
         }
     }
-
-    /// Ends the replay if every committed entry that this replica has is applied.
-    pub(crate) fn end_replay_if_done(&mut self) {
-        self.cx.raft.end_replay_if_done();
-    }
 }

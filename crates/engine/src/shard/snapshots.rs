@@ -27,11 +27,6 @@ impl Group {
         mark < index || (mark == index && index > 0 && !self.cx.raft.has_snapshot())
     }
 
-    /// Reports that the snapshot on disk is unusable and must be replaced.
-    pub(crate) fn snapshot_lost(&mut self) {
-        self.cx.raft.snapshot_lost();
-    }
-
     /// Appends roughly `bytes` bytes of the current snapshot to `out`. Returns `true` when the snapshot is complete.
     pub fn snapshot_next(&mut self, bytes: usize, out: &mut Vec<u8>) -> bool {
         let before = out.len();

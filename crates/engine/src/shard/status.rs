@@ -151,7 +151,7 @@ impl Group {
 
     /// The partition's stuck slots; `None` if there is none, or if this replica does not lead.
     pub(crate) fn stuck_slots(&self) -> Option<StuckSlots> {
-        let Machine::Partition(machine) = &self.cx.machine else { return None };
+        let machine = self.cx.partition()?;
         let partition = self.cx.id.partition().filter(|_| self.cx.raft.is_leader())?;
         let stuck = || machine.queues().stuck(machine.log_time_ms());
         let (since_ms, home, names) = stuck().min_by_key(|(since_ms, ..)| *since_ms)?;

@@ -152,7 +152,7 @@ struct Trio {
 impl Trio {
     fn new() -> Self {
         let mut trio = Self::without_leader();
-        trio.groups[0].campaign();
+        trio.groups[0].raft_mut().campaign();
         trio.settle();
         assert!(trio.groups[0].raft().is_leader());
         trio
@@ -190,7 +190,7 @@ impl Trio {
         trio.settle();
         let (index, term) = trio.groups[0].snapshot_begin().expect("there is something");
         trio.groups[0].compacted(index, term, Membership::founded(&[1, 2, 3]));
-        trio.groups[0].snapshot_lost();
+        trio.groups[0].raft_mut().snapshot_lost();
         trio.cut.clear();
         trio.tick(2 * HEARTBEAT_TICKS);
         assert!(trio.groups[0].take_snapshot_wanted());

@@ -58,6 +58,13 @@ pub(super) struct Inflight {
     pub(super) change: Change,
 }
 
+impl Inflight {
+    #[inline]
+    fn is_of(&self, entry: &LogEntry) -> bool {
+        (self.index, self.term) == (entry.index, entry.term)
+    }
+}
+
 impl Writes {
     /// Whether `batch` and all earlier batches are applied, or were lost with the leadership.
     ///
@@ -100,15 +107,9 @@ impl Group {
         }
         // An empty queue accepts a write of any size; otherwise an oversized one could never succeed. Those steps do not
         // count here, because each refusal makes attempts release their holds, just ahead of the write's next copy.
-        let has_only_steps =
-            self.cx.writes.queue.bytes() == 0 || self.cx.writes.queue.bytes() == self.cx.writes.step_bytes;
-        if self.cx.writes.queue.bytes() + s.body.len() > self.cx.limits.queue_bytes
-            && if ends_hold {
-                self.cx.writes.queue.bytes() > 2 * self.cx.limits.queue_bytes
-            } else {
-                !has_only_steps
-            }
-        {
+        let (queued, limit) = (self.cx.writes.queue.bytes(), self.cx.limits.queue_bytes);
+        let has_only_steps = queued == 0 || queued == self.cx.writes.step_bytes;
+        if queued + s.body.len() > limit && if ends_hold { queued > 2 * limit } else { !has_only_steps } {
             ports.reply(s.origin, Status::Busy);
             return;
         }
@@ -128,12 +129,7 @@ impl Group {
 
     /// The number that the writes of `entry` had in the queue, if this replica has proposed and not yet applied them.
     pub fn batch_of(&self, entry: &LogEntry) -> Option<u64> {
-        self.cx
-            .writes
-            .inflight
-            .iter()
-            .find(|own| (own.index, own.term) == (entry.index, entry.term))
-            .map(|own| own.batch)
+        self.cx.writes.inflight.iter().find(|own| own.is_of(entry)).map(|own| own.batch)
     }
 
     /// Whether [`Group::write_with`] may be called.
@@ -296,11 +292,8 @@ impl Group {
             return Some((batch, change));
         };
         let Deletions { mut builder, holds_writes } = deletions;
-        let writes = if holds_writes {
-            None
-        } else {
-            self.memory.take_writes(&mut self.cx, builder.len(), &mut change)
-        };
+        let Self { cx, memory, .. } = self;
+        let writes = if holds_writes { None } else { memory.take_writes(cx, builder.len(), &mut change) };
         if builder.is_empty() {
             return Some((writes?, change));
         }
@@ -342,12 +335,7 @@ impl Group {
     ) -> Result<bool, ApplyError> {
         // Fail the proposals that this entry has passed or, if it comes from another term, overwritten.
         self.lose_inflight(entry.index, ports);
-        let is_own = self
-            .cx
-            .writes
-            .inflight
-            .front()
-            .is_some_and(|own| (own.index, own.term) == (entry.index, entry.term));
+        let is_own = self.cx.writes.inflight.front().is_some_and(|own| own.is_of(entry));
         if !is_own {
             self.lose_inflight(entry.index + 1, ports);
         }
@@ -366,13 +354,8 @@ impl Group {
             self.refuse_own_entry(&entry.data, ports);
         }
         // Only the proposer has clients to answer.
-        let origins = self
-            .cx
-            .writes
-            .inflight
-            .front_mut()
-            .filter(|_| is_own)
-            .map_or(&mut [][..], |own| &mut own.origins);
+        let own = self.cx.writes.inflight.front_mut().filter(|_| is_own);
+        let origins = own.map_or(&mut [][..], |own| &mut own.origins);
         if ports.has_congested_links() || !self.cx.long.turns.congested.is_empty() {
             super::backpressure::find_congested(&mut self.cx.long.turns, origins, ports);
         }

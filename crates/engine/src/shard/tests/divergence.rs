@@ -10,7 +10,7 @@ fn branch(leader: usize, term: u64, values: &[&[u8]]) -> Trio {
     trio.cut = vec![3 - leader as u64];
     trio.now.wall_ms += 1000 * leader as u64;
     trio.groups[leader - 1].cx.raft.forget_leader(term - 1);
-    trio.groups[leader - 1].campaign();
+    trio.groups[leader - 1].raft_mut().campaign();
     trio.settle();
     for value in values {
         trio.write(leader, 1, &[b"k", value], Command::Set);
@@ -107,7 +107,7 @@ fn a_fingerprint_that_is_ahead_of_a_follower_is_compared_later() {
 fn replica_1_wins(trio: &mut Trio) -> bool {
     trio.groups[1..].iter_mut().for_each(|group| group.cx.raft.forget_leader(group.cx.raft.term()));
     trio.tick(1);
-    trio.groups[0].campaign();
+    trio.groups[0].raft_mut().campaign();
     trio.settle();
     trio.groups[0].raft().is_leader()
 }

@@ -30,7 +30,7 @@ fn no_write_is_proposed() {
     let last = trio.groups[0].raft().last_index();
     trio.write(1, 2, &[b"k"], Command::Del);
     trio.settle();
-    trio.groups[0].campaign();
+    trio.groups[0].raft_mut().campaign();
     trio.settle();
     assert!(!trio.groups[0].raft().is_leader() && trio.groups[0].raft().last_index() == last);
 }

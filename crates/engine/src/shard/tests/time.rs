@@ -1,6 +1,7 @@
 //! The return of a partition's time after clocks that were ahead, and what must not come back with it.
 
 use super::*;
+use crate::clock::Trust;
 use crate::shard::machine::distributed::testing::command;
 
 const DAY_MS: u64 = 86_400_000;

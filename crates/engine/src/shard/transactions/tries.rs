@@ -1,8 +1,8 @@
 //! Schedules the `Try` steps of distributed transactions.
 //!
 //! A `Try` writes to the leader's store and undoes that (`machine/transaction/dry_run.rs`). Most do so at once. A long one
-//! runs in slices, and makes its group [busy](crate::shard::Group::is_busy) like a long write. Others wait meanwhile, in the order of their
-//! arrival.
+//! runs in slices, and makes its group [busy](crate::shard::Group::is_busy) like a long write. Others wait meanwhile,
+//! in the order of their arrival.
 
 use super::Transactions;
 use crate::shard::long::RunningTry;

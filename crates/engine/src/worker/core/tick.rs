@@ -152,7 +152,7 @@ impl Core {
             is_busy |= is_beat && group.keep_lease(now);
             if self.cx.time.is_every(FIRST_CAMPAIGN_TICKS) && group.awaits_first_leader() {
                 // The links of a new cluster come up one by one, and nobody else leads yet, so campaign again soon.
-                group.campaign();
+                group.raft_mut().campaign();
                 is_busy = true;
             }
             if let Some(limit) = &limit {

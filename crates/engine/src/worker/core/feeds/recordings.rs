@@ -52,7 +52,7 @@ impl Recordings {
 
     /// Makes a replica record, if the worker does. `applied` is the index of the replica's state.
     pub(crate) fn begin(&self, group: &mut Group, applied: u64) {
-        if let Some(machine) = group.recorded_machine().filter(|_| self.is_on) {
+        if let Some(machine) = group.partition_mut().filter(|_| self.is_on) {
             machine.start_recording(applied, &self.account);
             self.skip_recorded(group);
         }
@@ -74,7 +74,7 @@ impl Recordings {
     /// Takes over the recording of a replica whose state is about to go.
     pub(crate) fn end(&mut self, group: &mut Group, splits: u8) {
         if let Some(end) = position_of(group, splits)
-            && let Some(recording) = group.recorded_machine().and_then(|machine| machine.stop_recording())
+            && let Some(recording) = group.partition_mut().and_then(|machine| machine.stop_recording())
         {
             self.keep(Ended {
                 history: group.history(recording.start()),
@@ -118,7 +118,7 @@ impl Recordings {
         self.ended.clear();
         self.count_unfinished(0);
         for group in groups.iter_mut() {
-            group.recorded_machine().and_then(|machine| machine.stop_recording());
+            group.partition_mut().and_then(|machine| machine.stop_recording());
             let applied = group.raft().applied_index().max(group.raft().mark_index());
             self.begin(group, applied);
         }
@@ -151,7 +151,7 @@ impl Recordings {
     #[inline]
     pub(crate) fn bound(&mut self, groups: &mut Groups, shared: &Shared, has_long_work: bool) {
         if has_long_work || self.unfinished_bytes != 0 {
-            let machines = groups.iter_mut().filter_map(Group::recorded_machine);
+            let machines = groups.iter_mut().filter_map(Group::partition_mut);
             self.count_unfinished(machines.map(|machine| machine.unfinished_effect_bytes() as u64).sum());
         }
         if self.excess(shared) != 0 {
@@ -191,7 +191,7 @@ impl Recordings {
             freed += all[number].drop_oldest();
             oldest.extend(age(number, all[number]));
         }
-        let machines = groups.iter_mut().filter_map(Group::recorded_machine);
+        let machines = groups.iter_mut().filter_map(Group::partition_mut);
         let mut unfinished: Vec<_> = machines.map(|it| (it.unfinished_effect_bytes() as u64, it)).collect();
         unfinished.sort_by_key(|(bytes, _)| *bytes);
         while oldest.is_empty()
@@ -205,7 +205,7 @@ impl Recordings {
 }
 
 fn recording_of(group: &mut Group) -> Option<&mut Recording> {
-    group.recorded_machine()?.recording_mut()
+    group.partition_mut()?.recording_mut()
 }
 
 /// How far a replica has recorded; `None` if it does not record.

@@ -289,7 +289,7 @@ impl Core {
         // The sole founder of a restarted group campaigns at once, since nobody else can be its first leader.
         let is_first = group.raft().is_singleton() && last_index == mark_index && spec.recovery.is_some();
         if group.awaits_first_leader() || is_first {
-            group.campaign();
+            group.raft_mut().campaign();
         }
         group.join_budget(self.rounds.memory_budget());
         self.feeds.recordings().begin(&mut group, mark_index);
@@ -297,7 +297,7 @@ impl Core {
         if is_unsaved_child {
             failpoint::pass(Point::SplitChild);
             // A follower that needs a snapshot then makes it write one.
-            self.cx.groups.get_mut(id.0).into_iter().for_each(Group::snapshot_lost);
+            self.cx.groups.get_mut(id.0).into_iter().for_each(|group| group.raft_mut().snapshot_lost());
             self.rounds.begin_replay_of(&mut self.cx, &self.storage, id);
         }
         self.cx.run_queue.push(id.0);

@@ -107,7 +107,7 @@ impl Rounds {
         storage.note_flushes(cx);
         let has_ended = |replaying: &mut Replaying| {
             cx.groups.get_mut(replaying.group.0).is_none_or(|group| {
-                group.end_replay_if_done();
+                group.raft_mut().end_replay_if_done();
                 !group.is_replaying()
             })
         };

@@ -314,7 +314,7 @@ impl Storage {
         }
         let error = cause(error);
         ringfort_net::event!(ERROR, %group, index, error, "a snapshot on disk is unusable: it will be rebuilt");
-        state.snapshot_lost();
+        state.raft_mut().snapshot_lost();
         self.snapshots.request(group.0);
     }
 
@@ -598,7 +598,7 @@ fn has_memory_for(cx: &Context, group: &Group, copies: usize) -> bool {
 pub(crate) fn snapshot_sent(cx: &mut Context, group: GroupId, replica: u64, is_delivered: bool) {
     cx.counters.snapshots_sent += u64::from(is_delivered);
     if let Some(state) = cx.groups.get_mut(group.0) {
-        state.snapshot_sent(replica, is_delivered);
+        state.raft_mut().report_snapshot(replica, is_delivered);
         cx.run_queue.push(group.0);
     }
 }
