@@ -199,7 +199,7 @@ fn emptying_a_copied_key_does_not_change_its_expiry_but_replacing_it_does() {
 fn a_copied_key_hides_a_key_of_the_host() {
     let mut pair = Pair::new(usize::MAX);
     pair.write("SET A:k own");
-    pair.write("SET C:k copied key");
+    pair.write("SET C:k other");
     let (key, record) = (&split("GET A:k").1[0], pair.export("C:k"));
     assert_eq!(
         pair.with_copied_keys(key, Command::StrLen, &[key], &[&[0], key, &record]),
