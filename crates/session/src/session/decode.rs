@@ -131,8 +131,11 @@ impl Session {
     /// the same ticket. The host may do that only while it has another command of the session that is no part of a batch.
     pub fn return_command(&mut self) {
         debug_assert!(!self.batch.is_closed(), "a step of a batch has nothing to wait for");
-        let ticket =
-            self.cross_slot.sent().or(self.awaited.ticket()).unwrap_or_else(|| self.replies.last_ticket());
+        let ticket = self
+            .cross_slot
+            .sent()
+            .or_else(|| self.awaited.ticket())
+            .unwrap_or_else(|| self.replies.last_ticket());
         // An EXEC or a script job cannot be decoded again, because its state has moved to `pending`.
         if matches!(self.pending.get(&ticket), Some(Pending::Exec(_) | Pending::Script(_))) {
             self.due = Some(Due::Again(ticket));
