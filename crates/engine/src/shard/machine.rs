@@ -513,8 +513,8 @@ impl PartitionMachine {
                     match outcome {
                         Outcome::Replied => answers.answer(position, Status::Done(&reply)),
                         Outcome::RepliedLarge => {
-                            answers.answer(position, Status::Done(&reply));
-                            let kept = KeptReply::of_buffer(std::mem::take(&mut reply));
+                            let answer = |reply: &[u8]| answers.answer(position, Status::Done(reply));
+                            let kept = KeptReply::of_buffer(std::mem::take(&mut reply), answer);
                             self.sessions.keep(op.session, op.seq, kept, self.rules);
                         }
                         Outcome::Refused(status) => answers.answer(position, status),

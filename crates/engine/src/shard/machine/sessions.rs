@@ -101,12 +101,20 @@ impl KeptReply {
 
     /// Like [`Self::of`], but without a copy if the buffer is nearly full. Shrinking it may not free its spare bytes, which
     /// no bound counts.
+    ///
+    /// `answer` copies the reply to a link. It is called once the buffer is gone, so that there are never three copies.
     #[inline(never)]
-    pub(super) fn of_buffer(reply: Vec<u8>) -> Self {
-        match reply != OK && reply.capacity() - reply.len() <= reply.len() / 16 {
+    pub(super) fn of_buffer(reply: Vec<u8>, answer: impl FnOnce(&[u8])) -> Self {
+        let kept = match reply != OK && reply.capacity() - reply.len() <= reply.len() / 16 {
             true => Self::Bytes(reply.into_boxed_slice()),
-            false => Self::of(&reply),
-        }
+            false => {
+                let copy = Self::of(&reply);
+                drop(reply);
+                copy
+            }
+        };
+        answer(kept.bytes().expect("the reply was kept just now"));
+        kept
     }
 
     /// The bytes that the reply counts towards its session's bound, and the bytes that it occupies on this replica.

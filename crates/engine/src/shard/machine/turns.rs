@@ -198,8 +198,8 @@ impl PartitionMachine {
                 answers.answer(position, self.defer(&op, turns));
             }
             Some((_, Runner::Op { session, seq })) => {
-                answers.answer(position, Status::Done(&reply));
-                self.sessions.keep(session, seq, KeptReply::of_buffer(reply), self.rules);
+                let kept = KeptReply::of_buffer(reply, |reply| answers.answer(position, Status::Done(reply)));
+                self.sessions.keep(session, seq, kept, self.rules);
             }
             Some((_, Runner::Waiting(write))) => self.finish_waiting(*write, &reply, turns, answers),
             None => {}
