@@ -27,6 +27,11 @@ fn everything_too_much_at_once_loses_nothing_and_stays_in_bounds() {
 }
 
 #[test]
+fn a_pipeline_of_writes_with_large_replies_is_answered_and_fills_no_node() {
+    alone(connections::large_replies::a_pipeline_of_writes_with_large_replies_is_answered_and_fills_no_node);
+}
+
+#[test]
 fn no_link_keeps_the_memory_of_a_large_value() {
     alone(connections::limits::no_link_keeps_the_memory_of_a_large_value);
 }

@@ -29,15 +29,15 @@ fn pipeline_getex(mut client: Client) {
     }
 }
 
-#[test]
-fn a_pipeline_of_writes_with_large_replies_is_answered_and_fills_no_node() {
+pub(crate) fn a_pipeline_of_writes_with_large_replies_is_answered_and_fills_no_node() {
     let mut cluster = Cluster::prepare(options());
     let nodes = start_without_spare_memory(&mut cluster);
     let before = nodes.each_ref().map(Process::peak_rss);
     pipeline_getex(cluster.client());
     for (n, before) in before.into_iter().enumerate() {
         // The pipeline runs as one EXEC after the other. A leader holds the reply that it is making, and the previous one both
-        // for a resend and on its link. The bound would not hold if the reply were copied as it grows.
+        // for a resend and on its link. The bound would not hold if the reply were copied as it grows, or if the proxy had
+        // to ask for it again after a timeout, which is why this test runs alone.
         let grown = nodes[n].peak_rss() - before;
         assert!(grown < 3 * REPLY_BYTES_MAX, "node {n} has grown by {} MiB", grown >> 20);
     }

@@ -7,7 +7,7 @@ pub(crate) mod departures;
 mod everywhere;
 mod guards;
 mod large_inputs;
-mod large_replies;
+pub(crate) mod large_replies;
 pub(crate) mod limits;
 mod node_proxy;
 pub(crate) mod overload;
