@@ -13,7 +13,7 @@ use super::settings::{get, run};
 use crate::support::client::call_at;
 use crate::support::cluster::{Cluster, HAND_OVER, Options, START, free_ports};
 use crate::support::tool::{exits_with, subcommand};
-use crate::support::wait::{contains, eventually};
+use crate::support::wait::{contains, equals, eventually};
 
 const TLS: &str = "[tls] cert_file = 'c'; [tls] key_file = 'k'";
 
@@ -166,6 +166,11 @@ fn each_key_that_needs_a_restart_is_named() {
     }
     // An empty cluster that the file's proxy does not lead to could be a twin.
     assert_eq!(cluster.client().call("SET key value"), "+OK\r\n");
+    eventually("a status that counts the key", START, || {
+        let status = cluster.status();
+        let mut partitions = status["partitions"].as_array().into_iter().flatten();
+        equals(partitions.any(|partition| partition["keys"] == 1), true)
+    });
     cluster.write_config(edited(&cluster.config_text(), &format!("[proxy] listen = '{free}'")));
     run(&cluster, "apply FILE", 0, &["[proxy] listen and the other keys that need a restart"]);
 }
