@@ -76,7 +76,7 @@ fn an_old_cluster_does_without_the_secret_until_all_share_it_and_the_level_is_ra
     third.arg("--data-dir").arg(cluster.node_folder(2)).env(STATE_HOME, &other_user);
     let mut third = Process::spawn(&mut third, &cluster.folder.join("third.log"));
     (0..2).for_each(|n| cluster.start_node(n));
-    cluster.start_proxy();
+    cluster.restart_proxy();
     cluster.wait_until_all_serve();
     assert_eq!(cluster.client().call("SET k v"), "+OK\r\n");
     cluster.wait_until_equal();
