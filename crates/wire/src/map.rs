@@ -165,7 +165,7 @@ pub struct MapGroup {
     /// Incremented when the group restarts after losing its majority. Frames of another incarnation are dropped.
     pub incarnation: u32,
     /// The replicas that the group should have, ordered by node. Its own log decides which ones actually take part.
-    #[serde(rename = "seats")]
+    #[serde(rename = "seats")] // Its name in stored maps, and in the JSON that users read.
     pub replicas: Vec<MapReplica>,
     /// Replicas that have lost their place but may still take part. They are removed once the group reports that they
     /// have left.
@@ -442,11 +442,11 @@ impl MapGroup {
     /// Restarts the group in a new incarnation with `replicas`, all of which are new replicas.
     ///
     /// The only founding voter is the new replica on the node of `recovery.from`, whose state it takes over. Without a
-    /// recovery source it is the first place, which starts empty.
+    /// recovery source it is the first replica, which starts empty.
     pub fn refound(&mut self, replicas: Vec<MapReplica>, recovery: MapRecovery) {
-        let heir =
+        let successor =
             recovery.from.as_ref().and_then(|from| replicas.iter().find(|mapped| mapped.node == from.node));
-        self.founders = heir.or_else(|| replicas.first()).map(|mapped| mapped.id).into_iter().collect();
+        self.founders = successor.or_else(|| replicas.first()).map(|mapped| mapped.id).into_iter().collect();
         self.joining = replicas.iter().map(|mapped| mapped.id).collect();
         self.joining.retain(|replica| !self.founders.contains(replica));
         self.replicas = replicas;

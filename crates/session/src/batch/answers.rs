@@ -63,7 +63,7 @@ impl Session {
                 _ => break,
             }
         }
-        // Those answers have passed for refusals of their own.
+        // `answer` takes each error above for a new refusal by the partition, and sets `full` again.
         self.batch.writes.full = None;
     }
 
