@@ -112,7 +112,12 @@ impl Number {
     }
 
     /// Computes in `i64` if both operands fit it, and otherwise in doubles, whose powers `pow` rounds.
-    pub fn apply(self, operation: Operation, operand: Self, pow: fn(f64, f64) -> f64) -> Result<Self, Error> {
+    pub fn apply(
+        self,
+        operation: Operation,
+        operand: Self,
+        pow: impl FnOnce(f64, f64) -> f64,
+    ) -> Result<Self, Error> {
         if let (Self::Integer(_), Self::Integer(_)) = (self, operand) {
             return match self.apply_exactly(operation, operand) {
                 Some(Ok(result @ Self::Integer(_))) => Ok(result),

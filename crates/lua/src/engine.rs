@@ -8,13 +8,13 @@ mod step;
 
 use std::sync::Arc;
 
-use ringfort_resp::{Protocol, ReplyWriter, Rules};
+use ringfort_resp::{Protocol, ReplyWriter, Rules, rounding::Rounding};
 
 use crate::{
     code::Proto,
     error::{Exceeded, Failure},
     heap::{Baseline, truncate_and_shrink},
-    library::{self, math::Rounding},
+    library,
     machine::Machine,
     panic_guard,
     reply::{self, Reader, Writer},
@@ -33,15 +33,29 @@ const LIBRARY_WRITE_ADVICE: &[u8] =
 #[derive(Debug, Clone)]
 pub struct Script {
     protos: Arc<Vec<Arc<Proto>>>,
-    /// The code for [`Rounding::Libm`], if that folds a power to another constant.
-    libm_protos: Option<Arc<Vec<Arc<Proto>>>>,
+    /// `None` if the code has no constant that depends on the rounding.
+    older_protos: Option<Arc<OlderProtos>>,
+    may_need_c_library: bool,
     strings: Arc<[u8]>,
     /// The name that error messages use: the script's SHA1. Empty for a library.
     name: Arc<str>,
     flags: Option<Flags>,
 }
 
+/// A script's code for the roundings before [`Rounding::Correct`].
+#[derive(Debug)]
+struct OlderProtos {
+    libm: Arc<Vec<Arc<Proto>>>,
+    glibc: Arc<Vec<Arc<Proto>>>,
+}
+
 impl Script {
+    /// Whether the source shows that a run at level 10 may call the C library. A script that computes the names of its
+    /// functions or commands, or loads code, can call it without that.
+    pub fn may_need_c_library(&self) -> bool {
+        self.may_need_c_library
+    }
+
     /// Returns the flags of its shebang; `None` if it has no shebang.
     pub fn flags(&self) -> Option<Flags> {
         self.flags
@@ -54,8 +68,8 @@ impl Script {
 
     /// Returns the approximate memory use of the compiled script, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        let protos = self.libm_protos.iter().chain([&self.protos]).flat_map(|protos| protos.iter());
-        self.strings.len() + protos.map(|proto| proto.bytes()).sum::<usize>()
+        let copies = if self.older_protos.is_some() { 3 } else { 1 };
+        self.strings.len() + copies * self.protos.iter().map(|proto| proto.bytes()).sum::<usize>()
     }
 }
 
@@ -283,9 +297,16 @@ impl Engine {
         heap.strings.set_iteration_units(1);
         heap.strings.load(&script.strings);
         self.machine.core.start_collector();
-        let libm_protos =
-            script.libm_protos.as_ref().filter(|_| Rounding::of(self.rules()) == Rounding::Libm);
-        self.machine.protos.clone_from(libm_protos.unwrap_or(&script.protos));
+        let protos = match (&script.older_protos, Rounding::of(self.rules())) {
+            (None, _) | (_, Rounding::Correct) => &script.protos,
+            (Some(older), Rounding::Libm) => &older.libm,
+            (Some(older), Rounding::Glibc) => {
+                // The script may come from the cache, so only its run can tell that an entry needs the constants.
+                Rounding::Glibc.note_use();
+                &older.glibc
+            }
+        };
+        self.machine.protos.clone_from(protos);
         self.machine.start(script.main(), &[]);
         (self.phase, self.name) = (Phase::Running, Some(script.name.clone()));
     }

@@ -22,7 +22,7 @@
 //! | 8 | 0.4.0 | splits, implied tags and the commands of Redis 8 |
 //! | 9 | 0.5.0 | the order of messages, JSON documents and Bloom filters |
 //! | 10 | 0.6.0 | the majority's clock, access leases, and one order of all commands |
-//! | 11 | 0.7.0 | a peer secret on every link, and commands that fit the smallest node |
+//! | 11 | 0.7.0 | a peer secret on every link, commands that fit the smallest node, and correctly rounded powers |
 //!
 //! # Adding a rule
 //!

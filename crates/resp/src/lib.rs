@@ -11,6 +11,7 @@
 //! - [`lock`] parses the arguments of the commands on locks.
 //! - [`commands`] has the name, arity, flags and key positions of every command.
 //! - [`level`] defines the feature levels of a cluster, and [`Rules`] what each of them has changed in replicated code.
+//! - [`rounding`] has the powers and logarithms of each level.
 
 pub mod commands;
 mod decimal;
@@ -24,6 +25,7 @@ pub mod lock;
 mod platform;
 mod read_only;
 pub mod reply;
+pub mod rounding;
 mod rules;
 pub mod scan;
 mod sort;

@@ -248,4 +248,6 @@ rules! {
     11 => refuses_partial_scans,
     /// Replies and scripts are limited by the memory of the smallest node.
     11 => fits_commands_to_memory,
+    /// The powers and logarithms of Lua and JSON are rounded to the nearest double.
+    11 => rounds_correctly,
 }

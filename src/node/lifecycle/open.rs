@@ -18,6 +18,7 @@ use ringfort_engine::worker::core::check_diverged;
 use ringfort_engine::worker::shared::{Links, Shared};
 use ringfort_net::page::Page;
 use ringfort_net::{LeaderContact, ProxyRegistry, http, serve_cluster_queries};
+use ringfort_resp::{Rules, rounding::Rounding};
 use ringfort_session::open_files::CLIENTS_MAX;
 use ringfort_wire::PeerSecret;
 use std::cell::{Cell, RefCell};
@@ -81,7 +82,14 @@ pub(super) async fn open(
             if let Some(map) = stored.as_ref().filter(|map| !map.empties_lost_partitions()) {
                 reverted_folder::check_folder(&mut folder, &id, map)?;
             }
-            secret.note_level(stored.as_ref().map_or(0, |map| map.feature_level));
+            let level = stored.as_ref().map_or(0, |map| map.feature_level);
+            secret.note_level(level);
+            if Rounding::of(Rules::at(level)).is_unavailable() {
+                tracing::warn!(
+                    "this machine's C library rounds powers differently than feature level 10: a write that computes one \
+                     is refused or stops this node, until `ringfort upgrade --finish`"
+                );
+            }
             may_be_stale = stale::check_folder(&folder, stored, &config, &node, Some(&secret)).await?;
         }
         found = folder.contents;

@@ -33,9 +33,25 @@ pub(crate) enum ApplyCause {
     Malformed(#[from] WireError),
     #[error(transparent)]
     Membership(#[from] ::raft::Error),
-    /// A partition's entry is malformed. The text says how an operator skips it.
+    /// A partition's entry has an [`EntryError`]. The text says how an operator skips it.
     #[error("{0}")]
     Skippable(String),
+}
+
+/// Why a partition's state machine cannot apply an entry.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum EntryError {
+    /// All replicas hold the same bytes, so all of them stop. Nothing is executed, because the whole entry is checked
+    /// before its first operation.
+    #[error(transparent)]
+    Malformed(#[from] WireError),
+    /// The entry has computed a power of level 10, and other replicas may have another result. The state must not be used.
+    #[error(
+        "it computes a power at feature level 10, which this machine's C library rounds differently than version 0.6.0: \
+         run 0.6.0 here again, or move the data folder to Linux with glibc and a processor with FMA (see \"Powers at level \
+         10\" in docs/operate/upgrade.md)"
+    )]
+    OtherCLibrary,
 }
 
 /// Bytes are not a snapshot that this version can restore.

@@ -11,6 +11,7 @@
 
 pub(super) mod always_ok;
 pub(crate) mod awaited;
+mod c_library;
 mod deferred;
 pub(crate) mod distributed;
 mod following;
@@ -33,6 +34,7 @@ mod unconfirmed_runs;
 mod undo;
 mod units;
 
+pub(crate) use c_library::OTHER_C_LIBRARY;
 pub use distributed::HoldView;
 pub(crate) use prefetch::fetch_records;
 pub(crate) use prefetch::{has_further_keys, prefetch_further_keys, prefetch_keys};
@@ -44,11 +46,13 @@ pub(super) use transaction::{LongTry, TryRequest};
 pub(super) use turns::Answers;
 pub use turns::Turns;
 
+use super::EntryError;
 use awaited::AwaitedKeys;
 use bytes::Bytes;
+use c_library::AgreedAnswers;
 use distributed::{Decisions, LongClaim, OpId, Queues};
 use out_of_memory::{OUT_OF_MEMORY, decode_limit};
-use ringfort_resp::{Command, Protocol, ReplyWriter, Rules, level};
+use ringfort_resp::{Command, Protocol, ReplyWriter, Rules, level, rounding};
 use ringfort_ring::ImpliedTags;
 use ringfort_store::{ApplyContext, KeyLocation, Name, Store, Task};
 use ringfort_wire::distributed::step_of;
@@ -391,14 +395,13 @@ impl PartitionMachine {
     /// the operation waits for a slot that a transaction holds.
     ///
     /// # Errors
-    /// The entry is malformed. All replicas hold the same bytes, so all of them stop. Nothing is executed, because the
-    /// whole entry is checked before its first operation.
+    /// The entry is malformed, or needs another C library. The replica must stop.
     pub fn apply(
         &mut self,
         index: u64,
         entry: &[u8],
         mut answer: impl FnMut(usize, Status<'_>),
-    ) -> Result<(), WireError> {
+    ) -> Result<(), EntryError> {
         let mut turns = Turns::new(usize::MAX);
         // A task may pause whatever its budget is.
         loop {
@@ -415,19 +418,33 @@ impl PartitionMachine {
     /// the state nor start a snapshot.
     ///
     /// # Errors
-    /// The entry is malformed.
+    /// As for [`PartitionMachine::apply`].
     pub fn apply_in_turns(
         &mut self,
         turns: &mut Turns,
         index: u64,
         entry: &[u8],
         mut answer: impl FnMut(usize, Status<'_>),
-    ) -> Result<(), WireError> {
+    ) -> Result<(), EntryError> {
         self.apply_entry(turns, index, entry, &mut answer)
     }
 
     /// [`PartitionMachine::apply_in_turns`] for a running replica, which also answers the writes that have waited.
     pub(super) fn apply_entry(
+        &mut self,
+        turns: &mut Turns,
+        index: u64,
+        entry: &[u8],
+        answers: &mut impl Answers,
+    ) -> Result<(), EntryError> {
+        // The reads that this thread has executed since the last call may use any C library.
+        rounding::forget_foreign_results();
+        self.apply_ops(turns, index, entry, &mut AgreedAnswers(answers))?;
+        if rounding::has_foreign_result() { Err(EntryError::OtherCLibrary) } else { Ok(()) }
+    }
+
+    #[inline(always)]
+    fn apply_ops(
         &mut self,
         turns: &mut Turns,
         index: u64,

@@ -78,7 +78,7 @@ use context::Context;
 pub use divergence::Diverged;
 use error::ApplyCause;
 pub(crate) use error::ApplyError;
-pub use error::SnapshotError;
+pub use error::{EntryError, SnapshotError};
 use fitness::Fitness;
 use machine::PartitionMachine;
 use machine::script::Running;

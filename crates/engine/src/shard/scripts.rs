@@ -6,9 +6,11 @@ use super::machine::script::{Budget, Running};
 use super::raft::TICK_MS;
 use super::{Context, Group, Machine, Ports, Submission};
 use ringfort_cluster::node_report::LongScript;
+use ringfort_resp::rounding::Rounding;
 use ringfort_resp::{Command, Protocol, ReplyWriter, Rules};
 use ringfort_wire::distributed::UNKILLABLE_BUSY;
 use ringfort_wire::entry::OpKind;
+use ringfort_wire::functions::Functions;
 use ringfort_wire::request::{CommandBody, Status};
 use ringfort_wire::working::Overdue;
 use ringfort_wire::{ClusterMap, settings};
@@ -123,6 +125,17 @@ impl Group {
         let Machine::Partition(machine) = &self.cx.machine else { return true };
         machine.script_budget() == settings.budget
             && self.cx.writes.is_batch_done(self.scripts.budget_after_batch)
+    }
+
+    /// Whether the entries that this replica proposes are of a level whose powers need another C library.
+    #[inline]
+    pub(crate) fn lacks_c_library(&self) -> bool {
+        Rounding::of(Rules::at(self.cx.replicas.level)).is_unavailable()
+    }
+
+    /// Whether an encoded write shows that it may need the C library at level 10.
+    pub(crate) fn may_need_c_library(&self, command: &[u8], newest: Option<&Functions>) -> bool {
+        self.cx.partition().is_some_and(|machine| machine.may_need_c_library(command, newest))
     }
 
     pub(crate) fn script_status(&self) -> Option<ScriptStatus> {

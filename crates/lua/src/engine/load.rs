@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use ringfort_resp::rounding::Rounding;
 use ringfort_resp::{Protocol, Rules};
 
-use super::{Engine, Globals, Phase, Script, inputs, standalone};
+use super::{Engine, Globals, OlderProtos, Phase, Script, inputs, standalone};
 use crate::{
     code::Proto,
     compiler::{self, Chunk, Known},
     error::{Exceeded, Failure, SyntaxError},
     heap::Baseline,
-    library::{self, math::Rounding},
+    library,
     machine::Machine,
     panic_guard, parser,
     reply::{self, Reader, Writer},
@@ -245,12 +246,20 @@ impl Engine {
         };
         let share = |protos: Vec<Proto>| Arc::new(protos.into_iter().map(Arc::new).collect());
         let compiled = panic_guard::guard(|| {
-            let Chunk { protos, strings, depends_on_rounding } = compile(Rounding::Glibc)?;
-            let libm_protos =
-                if depends_on_rounding { Some(share(compile(Rounding::Libm)?.protos)) } else { None };
+            let Chunk { protos, strings, powers } = compile(Rounding::Correct)?;
+            let older_protos = if powers.has_rounded_constant {
+                let (libm, glibc) = (compile(Rounding::Libm)?.protos, compile(Rounding::Glibc)?.protos);
+                Some(Arc::new(OlderProtos { libm: share(libm), glibc: share(glibc) }))
+            } else {
+                None
+            };
+            let is_named = |name: &&str| memchr::memmem::find(source, name.as_bytes()).is_some();
             Ok(Script {
                 protos: share(protos),
-                libm_protos,
+                older_protos,
+                may_need_c_library: powers.has_rounded_constant
+                    || powers.has_operator
+                    || ["math.pow", "math.exp", "NUMPOWBY", "numpowby"].iter().any(is_named),
                 strings: strings.into(),
                 name: name.into(),
                 flags: None,
@@ -273,10 +282,14 @@ impl Machine {
         }
         heap.strings.charge_upfront(64 + 2 * text.len() + name.len() / 16)?;
         let known = Known { heap, globals: Some(heap.globals) };
-        let compiled = compiler::compile(text, name, 0, known, Rounding::of(heap.rules));
+        let rounding = Rounding::of(heap.rules);
+        let compiled = compiler::compile(text, name, 0, known, rounding);
         self.core.results.clear();
         match compiled {
             Ok(chunk) => {
+                if chunk.powers.has_rounded_constant {
+                    rounding.note_use();
+                }
                 let function = self.add_chunk(chunk, 256 + text.len() * 16 + name.len())?;
                 self.core.results.push(Value::Function(function));
             }

@@ -136,9 +136,10 @@ fn has_one_key(spec: &'static CommandSpec, args: Args<'_>) -> bool {
         _ => false,
     };
     // Dispatching these commands takes more than their entries in the command table.
-    let is_special =
-        matches!(spec.command, Command::Move | Command::Watch | Command::LockAcquire | Command::SortRo)
-            || spec.without_destination().is_some();
+    let is_special = matches!(
+        spec.command,
+        Command::Move | Command::Watch | Command::LockAcquire | Command::SortRo | Command::JsonNumPowBy
+    ) || spec.without_destination().is_some();
     is_first_alone && !is_special && spec.validate(args.rest()).is_ok()
 }
 

@@ -1,7 +1,7 @@
 //! Why a partition cannot be rebuilt for a backup. The messages are for the operator.
 
 use crate::log::LogError;
-use crate::shard::SnapshotError;
+use crate::shard::{EntryError, SnapshotError};
 use ringfort_resp::level::{self, OtherDraft};
 use ringfort_wire::WireError;
 use ringfort_wire::distributed::AttemptId;
@@ -37,6 +37,9 @@ pub enum ReplayError {
     /// An entry cannot be decoded.
     #[error(transparent)]
     Malformed(#[from] WireError),
+    /// The state machine cannot apply an entry.
+    #[error(transparent)]
+    Machine(#[from] EntryError),
     /// A child has no snapshot, and its parent cannot be rebuilt.
     #[error("the partition from which it has split: {0}")]
     Parent(Box<Self>),

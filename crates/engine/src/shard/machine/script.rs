@@ -35,6 +35,7 @@ use ringfort_session::script_client::{self, NOT_READ_ONLY, STEPS_PER_UNIT, Scrip
 use ringfort_store::{ExpiredKey, ReadContext, Store, Task};
 use ringfort_wire::frame::clock::AHEAD_MS_MAX;
 use ringfort_wire::frame::{Reader, WireError};
+use ringfort_wire::functions::Functions;
 use ringfort_wire::monitored::{LIST_BYTES_MAX, ListBuilder};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::script::{LOADED, NO_SCRIPT, count_keys, named_slot};
@@ -476,6 +477,27 @@ impl<'a> Invocation<'a> {
 }
 
 impl Scripts {
+    /// Whether the script that `command` names or brings in `script` [may need the C library](Script::may_need_c_library).
+    pub(super) fn may_need_c_library(
+        &self,
+        command: Command,
+        script: &[u8],
+        newest: Option<&Functions>,
+    ) -> bool {
+        let state = self.0.lock();
+        let compiled = match (command, newest) {
+            (Command::Eval | Command::EvalRo, _) => Body::of(script).ok().map(|body| body.compiled()),
+            (Command::EvalSha | Command::EvalShaRo, _) => {
+                state.bodies.find(script).map(|(body, _)| body.compiled())
+            }
+            (_, Some(newest)) => newest
+                .library_of(script)
+                .and_then(|(library, _)| Some(Body::of(&library.code).ok()?.compiled_library())),
+            (_, None) => state.libraries.find(script).ok().map(|function| function.body.compiled_library()),
+        };
+        compiled.and_then(Result::ok).is_some_and(|script| script.may_need_c_library())
+    }
+
     /// Gives all scripts their whole budget back. After a return of the time, a reduced one would last for too long.
     pub(super) fn forget_exhausted(&self) {
         let mut state = self.0.lock();

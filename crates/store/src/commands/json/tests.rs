@@ -153,6 +153,18 @@ fn arithmetic_and_clear_are_those_of_redis_from_their_level_on() {
 }
 
 #[test]
+fn powers_are_the_nearest_doubles_from_level_11_on() {
+    let replies = [10, 11].map(|level| {
+        let mut session = Session::of_tag();
+        session.store.set_rules(Rules::at(level));
+        run(&mut session, "SET $ 10.0");
+        run(&mut session, "NUMPOWBY . 23")
+    });
+    assert!(replies[0] == "1.0000000000000001e23" || ringfort_resp::rounding::has_foreign_result());
+    assert_eq!(replies[1], "1e23");
+}
+
+#[test]
 fn resp3_has_its_own_numbers_and_types() {
     let lines = "NUMINCRBY * 1 -> *3|:2|,1.5|_
         NUMINCRBY x 1 -> *0

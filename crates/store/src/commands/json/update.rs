@@ -4,7 +4,7 @@ use ringfort_json::{
     Budget, Change, Document, Edits, Error, Format, IntegerArrays, Matcher, Meaning, Node, Number, Operation,
     Path, Type, check_prefixes, parse, parse_elements,
 };
-use ringfort_resp::{Command, Protocol};
+use ringfort_resp::{Command, Protocol, rounding::Rounding};
 
 use super::{Context, JsonError, Outcome, arity, clamp_to_element, from_start, parse_index};
 use crate::{
@@ -109,7 +109,11 @@ pub(super) async fn update(
     let mut matcher = Matcher::new(root);
     let mut edits = Edits::unrepeatable(root, &path);
     let is_corrected = context.rules.has_json_corrections();
-    let mut calculator = Calculator { is_corrected, integer_arrays: IntegerArrays::new(root) };
+    let mut calculator = Calculator {
+        is_corrected,
+        rounding: Rounding::of(context.rules),
+        integer_arrays: IntegerArrays::new(root),
+    };
     let mut answers = Vec::new();
     let matches = matcher.select(&path, &mut context.budget).await?;
     let changed = matches.iter().copied().filter(|node| node.json_type() == wanted);
@@ -272,6 +276,7 @@ impl Update {
 /// Computes with the numbers of one document, whose place in it can matter.
 struct Calculator<'a> {
     is_corrected: bool,
+    rounding: Rounding,
     integer_arrays: IntegerArrays<'a>,
 }
 
@@ -286,12 +291,12 @@ impl<'a> Calculator<'a> {
     ) -> Result<Number, Error> {
         let number = node.number().ok_or(Error::Malformed)?;
         if !self.is_corrected {
-            return number.apply(operation, operand, libm::pow);
+            return number.apply(operation, operand, |a, b| self.rounding.pow(a, b));
         }
         if meaning == Meaning::Valkey {
             return number.apply_as_valkey(operation, operand);
         }
-        let usual = number.apply(operation, operand, ringfort_math::pow);
+        let usual = number.apply(operation, operand, |a, b| self.rounding.pow(a, b));
         match number.apply_exactly(operation, operand) {
             // Only some of the earlier versions of Redis pack arrays.
             Some(exact) if exact != usual && matches!(meaning, Meaning::OlderRedis | Meaning::Unknown) => {

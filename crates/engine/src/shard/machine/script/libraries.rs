@@ -99,7 +99,7 @@ impl Libraries {
 
 /// A function and the code of its library.
 pub(super) struct FoundFunction<'a> {
-    body: &'a Body,
+    pub(super) body: &'a Body,
     function: &'a Function,
 }
 

@@ -29,7 +29,8 @@ use crate::shard::machine::out_of_memory::{GrowthLimit, name_node};
 use crate::shard::machine::script::Keyspace;
 use crate::shard::machine::sessions::OK;
 use crate::shard::machine::undo::{Abort, Limit};
-use crate::shard::machine::{MALFORMED, PartitionMachine, SLICES_PER_TURN, parse};
+use crate::shard::machine::{MALFORMED, OTHER_C_LIBRARY, PartitionMachine, SLICES_PER_TURN, parse};
+use ringfort_resp::rounding::Rounding;
 use ringfort_resp::{Command, Protocol, ReplyWriter, Scope};
 use ringfort_store::{ApplyContext, MemoryLimit, OverlayCursor, REPLY_BYTES_MAX, Store};
 use ringfort_wire::distributed::{
@@ -189,6 +190,10 @@ impl PartitionMachine {
             return None;
         };
         let (hold, granted, claim) = (grant.id, grant.conditions, grant.claim.clone());
+        if Rounding::of(granted.rules).is_unavailable() && self.may_need_c_library(exec, None) {
+            StepAnswer::Error(OTHER_C_LIBRARY).encode(answer);
+            return None;
+        }
         let limit = self.try_limit(&claim, grant.announced, options);
         // One of several `Try` steps gives no room back, because the next one may need what the hold has announced.
         let claim_min = if options.number == 0 { 0 } else { claim.growth };

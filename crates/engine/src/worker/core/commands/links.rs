@@ -6,6 +6,7 @@ mod unwanted;
 use super::Commands;
 use crate::clock::Now;
 use crate::shard::functions::may_call;
+use crate::shard::machine::OTHER_C_LIBRARY;
 use crate::shard::reads::Arrival;
 use crate::shard::{Group, Origin, Ports as _, Submission};
 use crate::worker::core::rounds::prefetch_group;
@@ -277,6 +278,16 @@ impl Commands {
             // Sessions refuse it first, unless their map is older or the client was already waiting.
             Some(group) if group.raft().is_leader() && is_refused_lock => {
                 cx.ports.reply(submission.origin, Status::Refused(REFUSED_IN_CACHE.as_bytes()));
+            }
+            // In the log it would stop every replica that has this node's C library.
+            Some(group)
+                if group.lacks_c_library()
+                    && group.raft().is_leader()
+                    && is_command
+                    && group
+                        .may_need_c_library(submission.body, cx.view.map().map(|map| map.functions())) =>
+            {
+                cx.ports.reply(submission.origin, Status::Refused(OTHER_C_LIBRARY));
             }
             // A `Release` is small, and comes once for each hold. Refusing it would keep reads waiting too.
             Some(group)

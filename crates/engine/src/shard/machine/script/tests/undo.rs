@@ -384,10 +384,9 @@ fn the_largest_ordinary_transactions_fit_the_default_budget() {
 #[test]
 fn a_read_follows_the_level_of_the_cluster_before_any_entry_has_it() {
     let mut partition = Partition::new(2048);
-    let script = eval("return 10^-5 == 1e-5");
-    partition.machine.set_cluster_rules(Rules::at(9));
+    let script = eval("return math.log10(1.02) == 0.00860017176191757");
     assert_eq!(partition.read(&script), "$-1");
-    partition.machine.set_cluster_rules(Rules::at(10));
+    partition.machine.set_cluster_rules(Rules::at(11));
     assert_eq!(partition.read(&script), ":1");
 }
 
