@@ -10,13 +10,13 @@
 mod cluster;
 mod schedule;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 use tokio::sync::oneshot;
@@ -122,7 +122,7 @@ impl Report {
 
     /// The statistics of the faults for which `row_of` names a row.
     fn rows(&self, row_of: impl Fn(Kind) -> Option<Kind>) -> Vec<Row> {
-        let mut by_kind: BTreeMap<Kind, Vec<f64>> = BTreeMap::new();
+        let mut by_kind: OrderedMap<Kind, Vec<f64>> = OrderedMap::new();
         for fault in &self.faults {
             if let Some(kind) = row_of(fault.kind) {
                 by_kind.entry(kind).or_default().push(fault.outage_ms);
@@ -343,7 +343,7 @@ impl NemesisRun {
     /// Waits until the cluster is healthy. On timeout, returns the reason that the last health check gave.
     async fn wait_until_healthy(&self) -> anyhow::Result<()> {
         let deadline = Instant::now() + RECOVERY_MAX;
-        let mut seen = BTreeSet::new();
+        let mut seen = OrderedSet::new();
         loop {
             match self.cluster.check_health(&mut seen).await {
                 Err(why) if deadline <= Instant::now() => return Err(why),

@@ -33,6 +33,7 @@ use crate::limits::Limits;
 use crate::transaction::Coordinator;
 use crate::upstream::Upstream;
 use deferred_reads::DeferredReads;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::clients::{HeldBytes, WorkerClients};
 use ringfort_session::hub::Hub;
@@ -41,7 +42,6 @@ use ringfort_session::meta_requests::{self, MetaRequests};
 use ringfort_session::slab::Slab;
 use ringfort_session::{Answer, PIPELINE_MAX, PendingReads, ProcessInfo, Session};
 use ringfort_wire::{ClusterMap, MetaChange};
-use std::collections::BTreeMap;
 
 /// Interval between checks for expired deadlines and silent nodes, in µs.
 pub(crate) const SWEEP_US: u64 = 10_000;
@@ -113,7 +113,7 @@ pub struct Proxy {
     upstream: Upstream,
     coordinator: Coordinator,
     /// The INFO commands of the coordinator's scripts that wait for key counts, by attempt.
-    counting: BTreeMap<u64, questions::CountingInfo>,
+    counting: OrderedMap<u64, questions::CountingInfo>,
     hub: Hub,
     runs: local_reads::Runs,
     split_pause: split::SplitPause,
@@ -149,7 +149,7 @@ impl Proxy {
             clients: Slab::default(),
             hub: Hub::new(seed, None, deadline_us, shared.clone()),
             coordinator: Coordinator::new(seed, deadline_us, shared.clone()),
-            counting: BTreeMap::new(),
+            counting: OrderedMap::new(),
             runs: local_reads::Runs::default(),
             split_pause: split::SplitPause::default(),
             has_abandoned_commands: false,

@@ -10,6 +10,7 @@
 use crate::core::SWEEP_US;
 use crate::transaction::StepOrigin;
 use crate::upstream::{Origin, Outcome, Upstream};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::error_reply;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::Slots;
@@ -19,7 +20,6 @@ use ringfort_wire::distributed::{HoldReport, step_of};
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::working::Working;
 use ringfort_wire::{ClusterMap, FrameKind, Reply, Status, WireError};
-use std::collections::BTreeMap;
 
 /// How long a finisher's step is retried, in µs. Its finisher may have stopped leading, and sends it again otherwise.
 ///
@@ -55,10 +55,10 @@ impl Forwarder {
     /// Uses exactly the `open` links from now on: each is a node, one of its workers, and its number of workers. A link
     /// to a node that no map has named yet is ignored, so call this after [`Self::follow_map`] too.
     pub fn set_links<'a>(&mut self, open: impl Iterator<Item = (&'a NodeId, u16, u16)>) {
-        let open: BTreeMap<_, _> = open
+        let open: OrderedMap<_, _> = open
             .filter_map(|(node, worker, workers)| Some((self.upstream.link_to(node, worker)?, workers)))
             .collect();
-        let known: BTreeMap<_, _> = self.upstream.links_up().collect();
+        let known: OrderedMap<_, _> = self.upstream.links_up().collect();
         for (link, workers) in &known {
             if open.get(link) != Some(workers) {
                 self.upstream.link_down(*link);

@@ -29,6 +29,7 @@ use interactive::Shared;
 use memory::TransactionMemory;
 use observe::Observer;
 use plan::Plan;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, error_reply};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_session::clients::WorkerClients;
@@ -38,7 +39,7 @@ use ringfort_session::random::Random;
 use ringfort_session::{ClientCommand, Ticket};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, StepAnswer};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Most transactions of one worker that have an attempt under way. Further clients wait.
@@ -168,9 +169,9 @@ pub(crate) struct Coordinator {
     arrivals: group::Arrivals,
     last_attempt: u64,
     /// The attempts under way, by number, and so the oldest first.
-    attempts: BTreeMap<u64, Box<(Transaction, Attempt)>>,
+    attempts: OrderedMap<u64, Box<(Transaction, Attempt)>>,
     /// The attempts whose `Commit` was unanswered at a [split], by number.
-    late_commits: BTreeMap<u64, (Transaction, Attempt)>,
+    late_commits: OrderedMap<u64, (Transaction, Attempt)>,
     /// Whether no attempt may start, because a partition cannot be sealed while it has a hold.
     pub(crate) is_quiescing: bool,
     /// The [lost partitions](ringfort_session::Host::lost_partitions) at the last sweep. No pipeline waits for one.
@@ -213,8 +214,8 @@ impl Coordinator {
             groups: group::Queue::default(),
             arrivals: group::Arrivals::default(),
             last_attempt: 0,
-            attempts: BTreeMap::new(),
-            late_commits: BTreeMap::new(),
+            attempts: OrderedMap::new(),
+            late_commits: OrderedMap::new(),
             is_quiescing: false,
             lost: Vec::new(),
             queued: VecDeque::new(),

@@ -35,6 +35,7 @@ use crate::limits::{Limits, Used};
 use crate::transaction::StepOrigin;
 use bundles::Bundle;
 use core::ops::Range;
+use ringfort_ordered::OrderedSet;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::link::LinkId;
 use ringfort_session::random::Random;
@@ -43,7 +44,7 @@ use ringfort_session::{ProcessInfo, Slots, Ticket};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::frame::FRAME_HEADER_BYTES;
 use ringfort_wire::request::CONNECTION_SHIFT;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// Maximum number of workers of a node. A handshake that reports more is refused.
 pub(crate) const NODE_WORKERS_MAX: u16 = 256;
@@ -277,7 +278,7 @@ pub(crate) struct Upstream {
     /// Lanes that may have something to send, served round-robin.
     ready: VecDeque<u16>,
     /// Lanes that are backing off, ordered by the time at which they resume.
-    asleep: BTreeSet<(u64, u16)>,
+    asleep: OrderedSet<(u64, u16)>,
     /// Number of unanswered calls in lanes and bundles.
     calls: usize,
     /// Empty command buffers, kept for reuse.
@@ -319,7 +320,7 @@ impl Upstream {
             bundles: Slab::default(),
             packed: Vec::new(),
             ready: VecDeque::new(),
-            asleep: BTreeSet::new(),
+            asleep: OrderedSet::new(),
             calls: 0,
             spares: Vec::new(),
             delays_large_replies: false,

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
+use ringfort_ordered::OrderedMap;
 use ringfort_proxy::server::{ProxyOptions, Running, ServerError, start};
 use ringfort_resp::{Command, ReplyWriter, level};
 use ringfort_ring::{NodeId, PartitionCount};
@@ -12,7 +13,6 @@ use ringfort_wire::map::{MapGroup, MapNode, MapReplica};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::secret::NONCE_BYTES;
 use ringfort_wire::{ClusterMap, FrameKind, MetaAnswer, Reply, Request, RequestKind, Status, frame};
-use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -31,14 +31,14 @@ const NODE_WORKERS: u16 = 2;
 #[derive(Default)]
 struct Session {
     last: u64,
-    replies: BTreeMap<u64, Vec<u8>>,
+    replies: OrderedMap<u64, Vec<u8>>,
 }
 
 /// Values and sessions by partition.
 #[derive(Default)]
 struct Data {
-    values: BTreeMap<u16, BTreeMap<Vec<u8>, Vec<u8>>>,
-    sessions: BTreeMap<(u16, u64), Session>,
+    values: OrderedMap<u16, OrderedMap<Vec<u8>, Vec<u8>>>,
+    sessions: OrderedMap<(u16, u64), Session>,
     next_session: u64,
 }
 

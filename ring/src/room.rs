@@ -5,7 +5,7 @@
 
 use crate::zones::zone_replicas_max;
 use crate::{Move, NodeId, NodeSpec, PartitionId, Placement};
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 
 /// The sixteenths of its memory from which a node gives a replica away.
 const GIVES_FROM: u128 = 14;
@@ -13,7 +13,7 @@ const GIVES_FROM: u128 = 14;
 const TAKES_UP_TO: u128 = 13;
 
 /// The bytes of data that each node can hold. A node that is missing has no known limit.
-pub type Rooms = BTreeMap<NodeId, u64>;
+pub type Rooms = OrderedMap<NodeId, u64>;
 
 /// The distinct bytes that a cluster can hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,8 +56,8 @@ fn most_bytes(holders: &[(u64, &str)], replicas: usize, replicas_max: usize) -> 
 }
 
 /// The room of each zone, if a node can use no more than `node_max`.
-fn by_zone<'a>(holders: &[(u64, &'a str)], node_max: u64) -> BTreeMap<&'a str, u128> {
-    let mut zones = BTreeMap::new();
+fn by_zone<'a>(holders: &[(u64, &'a str)], node_max: u64) -> OrderedMap<&'a str, u128> {
+    let mut zones = OrderedMap::new();
     for (room, zone) in holders {
         *zones.entry(*zone).or_default() += u128::from(node_max.min(*room));
     }
@@ -77,8 +77,8 @@ pub struct Sizes<'a> {
 
 impl Sizes<'_> {
     /// The bytes that each node holds under `placement`.
-    pub fn held<'p>(&self, placement: &'p Placement) -> BTreeMap<&'p NodeId, u128> {
-        let mut held = BTreeMap::new();
+    pub fn held<'p>(&self, placement: &'p Placement) -> OrderedMap<&'p NodeId, u128> {
+        let mut held = OrderedMap::new();
         for (replica_set, bytes) in placement.partitions.iter().zip(self.partitions) {
             replica_set.replicas.iter().for_each(|node| *held.entry(node).or_default() += u128::from(*bytes));
         }
@@ -100,7 +100,7 @@ impl Sizes<'_> {
 
     /// Leaves partitions as they are in `previous`, until no node that gets a replica exceeds its memory.
     pub fn withhold(&self, placement: &mut Placement, previous: &Placement) {
-        let mut held: BTreeMap<NodeId, u128> =
+        let mut held: OrderedMap<NodeId, u128> =
             self.held(placement).into_iter().map(|(node, bytes)| (node.clone(), bytes)).collect();
         for ((is, was), bytes) in
             placement.partitions.iter_mut().zip(&previous.partitions).zip(self.partitions)
@@ -131,7 +131,8 @@ impl Sizes<'_> {
             let room = u128::from(*self.rooms.get(node)?).max(1);
             Some((bytes * 16 / room, (bytes << 20) / room))
         };
-        let zones: BTreeMap<&NodeId, &str> = self.nodes.iter().map(|node| (&node.id, &*node.zone)).collect();
+        let zones: OrderedMap<&NodeId, &str> =
+            self.nodes.iter().map(|node| (&node.id, &*node.zone)).collect();
         let replicas_max = zone_replicas_max(self.nodes, placement.partitions.first()?.replicas.len());
         let taker = |partition: usize, from: &NodeId| {
             let (replicas, bytes) = (&placement.partitions[partition].replicas, self.partitions[partition]);

@@ -1,13 +1,13 @@
 //! The rule that a partition survives the loss of any one zone.
 
 use crate::{NodeId, NodeSpec, ReplicaSet};
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 
 /// The most of a group's `replicas` that one zone may have, so that the others are a majority. `None` if the nodes that have
 /// a weight allow no such placement, as with two zones or one replica.
 pub fn zone_replicas_max(nodes: &[NodeSpec], replicas: usize) -> Option<usize> {
     let minority = replicas.saturating_sub(1) / 2;
-    let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut sizes: OrderedMap<&str, usize> = OrderedMap::new();
     for node in nodes.iter().filter(|node| node.weight > 0) {
         *sizes.entry(&node.zone).or_default() += 1;
     }

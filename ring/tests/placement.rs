@@ -1,7 +1,6 @@
 //! Checks the placement's rules over long, seeded series of random changes. A failure reports its seed and step.
 
-use std::collections::BTreeMap;
-
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount, Placement, minimum_moves, place, plan};
 use ringfort_testing::Rng;
 
@@ -15,11 +14,11 @@ fn node(number: usize, weight: u32, zone: &str) -> NodeSpec {
 
 /// Computes exact shares as (numerator, denominator). Deliberately unlike the code under test, it caps one node at a
 /// time, heaviest first.
-fn exact_shares(nodes: &[NodeSpec], total: usize, cap: usize) -> BTreeMap<NodeId, (usize, usize)> {
+fn exact_shares(nodes: &[NodeSpec], total: usize, cap: usize) -> OrderedMap<NodeId, (usize, usize)> {
     let mut open: Vec<&NodeSpec> = nodes.iter().collect();
     open.sort_by_key(|node| node.weight);
     let mut left = total;
-    let mut shares = BTreeMap::new();
+    let mut shares = OrderedMap::new();
     while let Some(heaviest) = open.last().copied() {
         let sum: usize = open.iter().map(|node| node.weight as usize).sum();
         if sum == 0 || left * heaviest.weight as usize <= cap * sum {
@@ -47,7 +46,7 @@ fn check_replicas(placement: &Placement, nodes: &[NodeSpec], partitions: Partiti
     }
 }
 
-fn check_shares(counts: &BTreeMap<&NodeId, usize>, exact: &BTreeMap<NodeId, (usize, usize)>) {
+fn check_shares(counts: &OrderedMap<&NodeId, usize>, exact: &OrderedMap<NodeId, (usize, usize)>) {
     for (id, (numerator, denominator)) in exact {
         let held = counts.get(id).copied().unwrap_or_default();
         let (floor, ceiling) = (numerator / denominator, numerator.div_ceil(*denominator));
@@ -60,17 +59,17 @@ fn live(nodes: &[NodeSpec]) -> usize {
 }
 
 /// Counts the replicas on each node. Nodes without any are omitted.
-fn replicas_per_node(placement: &Placement) -> BTreeMap<&NodeId, usize> {
+fn replicas_per_node(placement: &Placement) -> OrderedMap<&NodeId, usize> {
     count(placement.partitions.iter().flat_map(|replica_set| &replica_set.replicas))
 }
 
 /// Counts the partitions whose preferred leader each node is. Nodes without any are omitted.
-fn leaders_per_node(placement: &Placement) -> BTreeMap<&NodeId, usize> {
+fn leaders_per_node(placement: &Placement) -> OrderedMap<&NodeId, usize> {
     count(placement.partitions.iter().map(|replica_set| &replica_set.leader))
 }
 
-fn count<'a>(ids: impl Iterator<Item = &'a NodeId>) -> BTreeMap<&'a NodeId, usize> {
-    let mut counts = BTreeMap::new();
+fn count<'a>(ids: impl Iterator<Item = &'a NodeId>) -> OrderedMap<&'a NodeId, usize> {
+    let mut counts = OrderedMap::new();
     for id in ids {
         *counts.entry(id).or_default() += 1;
     }
@@ -91,7 +90,7 @@ fn check(placement: &Placement, nodes: &[NodeSpec], partitions: PartitionCount, 
 }
 
 fn pairs_in_one_zone(placement: &Placement, nodes: &[NodeSpec]) -> usize {
-    let zones: BTreeMap<_, _> = nodes.iter().map(|node| (&node.id, &node.zone)).collect();
+    let zones: OrderedMap<_, _> = nodes.iter().map(|node| (&node.id, &node.zone)).collect();
     let of = |ids: &[NodeId]| -> usize {
         let pair = |(i, a): (usize, &NodeId)| ids[i + 1..].iter().filter(|b| zones[a] == zones[b]).count();
         ids.iter().enumerate().map(pair).sum()

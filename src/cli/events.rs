@@ -1,11 +1,11 @@
 //! `ringfort events` fetches the events of all nodes, and prints them as one list.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_client::terminal::{escape, escape_json};
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_ordered::OrderedMap;
 use ringfort_session::Event;
 use ringfort_toolkit::access::client::AccessDenied;
 use ringfort_toolkit::access::find::{Target, address_of, connect, in_parallel};
@@ -47,7 +47,7 @@ pub(super) struct Args {
 }
 
 /// The count with which each node's version of an event was printed, and when.
-type Printed = BTreeMap<EventId, (u64, u64)>;
+type Printed = OrderedMap<EventId, (u64, u64)>;
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let args = Args { target: args.target.or_installed(), ..args };
@@ -127,7 +127,7 @@ fn print_new(events: &[Merged], printed: &mut Printed, is_json: bool) -> anyhow:
     if printed.len() > PRINTED_MAX {
         printed.clear();
     }
-    printed.append(&mut current);
+    printed.extend(current);
     Ok(true)
 }
 

@@ -8,7 +8,6 @@ mod settings;
 mod twin;
 mod view;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -18,6 +17,7 @@ use ringfort_cluster::meta::plan::split::{SplitRoom, auto_count, plan_split};
 use ringfort_cluster::meta::plan::{
     Difference, ObservedCluster, ObservedGroup, ObservedNode, Plan, Refusal, Wanted, plan_change,
 };
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_toolkit::access::find::{
     IS_IT_RUNNING, OtherName, Proposal, Target, check_new_addresses, map_of,
@@ -198,7 +198,7 @@ impl Planned {
     /// The change is refused.
     pub(super) fn new(
         config: Config,
-        due: &BTreeSet<String>,
+        due: &OrderedSet<String>,
         file: &str,
         cluster: (ClusterMap, Status),
     ) -> Result<Self, Vec<Refusal>> {
@@ -248,7 +248,7 @@ impl Planned {
         scope: Scope,
         mut settings: SettingsPlan,
         file: &str,
-        (mut map, observed, rooms): (ClusterMap, &ObservedCluster, &BTreeMap<NodeId, SplitRoom>),
+        (mut map, observed, rooms): (ClusterMap, &ObservedCluster, &OrderedMap<NodeId, SplitRoom>),
     ) -> Result<Self, Vec<Refusal>> {
         // The map still lists a node that was added again among the former nodes.
         for member in &map.nodes {

@@ -11,11 +11,11 @@ use ringfort_engine::worker::WorkerMessage;
 use ringfort_engine::worker::shell::Input;
 use ringfort_net::peer;
 use ringfort_net::presence::PeerAddress;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::level;
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Invitation, ProbeAck};
 use ringfort_wire::{ClusterMap, FrameKind, MetaChange, frame};
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Pause between two rounds of probes.
@@ -35,9 +35,9 @@ struct Search {
     voters: Vec<PeerAddress>,
     rounds: usize,
     /// The nodes that have answered their last probe.
-    answered: BTreeSet<NodeId>,
+    answered: OrderedSet<NodeId>,
     /// The last reason of each node that has refused a link.
-    refusals: BTreeMap<NodeId, String>,
+    refusals: OrderedMap<NodeId, String>,
     has_found_cluster: bool,
 }
 
@@ -77,7 +77,7 @@ impl Search {
             }
             None => nodes.extend(self.others.iter().cloned()),
         }
-        let mut seen = BTreeSet::from([own.clone()]);
+        let mut seen = OrderedSet::from([own.clone()]);
         nodes.retain(|at| seen.insert(at.node.clone()));
         nodes
     }

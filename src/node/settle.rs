@@ -6,9 +6,9 @@
 use super::control::Control;
 use parking_lot::Mutex;
 use ringfort_engine::shard::GroupStatus;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, FrameKind, frame};
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,12 +25,12 @@ pub(super) type Unsettled = Arc<Mutex<Option<String>>>;
 pub(super) const LOADING: &str = "it finds its cluster or reads its data";
 
 /// The last index of each group's log.
-type LogEnds = BTreeMap<u16, u64>;
+type LogEnds = OrderedMap<u16, u64>;
 
 impl Control {
     /// Runs until each of this node's replicas in the map has been in sync once.
     pub(super) async fn settle(self: Rc<Self>) {
-        let (mut settled, mut ends) = (BTreeSet::new(), LogEnds::new());
+        let (mut settled, mut ends) = (OrderedSet::new(), LogEnds::new());
         while let Some(map) = self.shared.map() {
             let mut statuses = self.shared.statuses();
             settled.extend(
@@ -49,7 +49,8 @@ impl Control {
             // For the replicas that are still behind, fetch the indexes that they must reach by the next round.
             statuses.retain(|status| !settled.contains(&status.replica));
             ends.clear();
-            for leader in statuses.iter().filter_map(|status| status.leader.as_ref()).collect::<BTreeSet<_>>()
+            for leader in
+                statuses.iter().filter_map(|status| status.leader.as_ref()).collect::<OrderedSet<_>>()
             {
                 let Ok(reported) = self.query_log_ends(&map, leader).await else { continue };
                 let led = statuses.iter().filter(|status| status.leader.as_ref() == Some(leader));

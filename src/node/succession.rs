@@ -10,11 +10,11 @@
 use super::control::Control;
 use ringfort_cluster::meta::successor::JUMP;
 use ringfort_net::presence::{PeerAddress, Prober};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resolver::next_finished;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::succession::{replaces, succeeds};
-use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -121,7 +121,7 @@ impl Control {
         };
         let others = self.config.peer_addresses(own).into_iter().filter(|at| at.node != self.node);
         let mut running: Vec<_> = others.map(|at| Box::pin(ask(at))).collect();
-        let mut unrelated = BTreeMap::<u128, BTreeSet<NodeId>>::new();
+        let mut unrelated = OrderedMap::<u128, OrderedSet<NodeId>>::new();
         while let Some(answer) = next_finished(&mut running).await {
             let Some((node, map)) = answer else { continue };
             if succeeds(&map, own) {

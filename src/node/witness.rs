@@ -8,12 +8,12 @@
 use super::control::Control;
 use ringfort_cluster::folders::{FolderState, Progress};
 use ringfort_net::presence::PeerAddress;
+use ringfort_ordered::OrderedMap;
 use ringfort_resolver::next_finished;
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, FrameKind, frame};
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -25,7 +25,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const KEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The last reported progress of the other members' folders, by store id in hexadecimal.
-pub(super) type SeenFolders = BTreeMap<String, Progress>;
+pub(super) type SeenFolders = OrderedMap<String, Progress>;
 
 /// What a node knows about the data folders of its cluster.
 #[derive(Default)]
@@ -62,12 +62,12 @@ pub(super) struct Answer {
 
 impl Control {
     /// Asks all other members of `map` about their folders and this one. Those that stay silent are left out.
-    pub(super) async fn ask_about_folders(&self, map: &ClusterMap) -> BTreeMap<NodeId, Answer> {
+    pub(super) async fn ask_about_folders(&self, map: &ClusterMap) -> OrderedMap<NodeId, Answer> {
         let mut addresses = self.config.peer_addresses(map);
         addresses.retain(|at| at.node != self.node);
         let mut running: Vec<_> =
             addresses.iter().map(|at| Box::pin(self.ask_about_folder(map, at))).collect();
-        let mut answers = BTreeMap::new();
+        let mut answers = OrderedMap::new();
         while let Some(outcome) = next_finished(&mut running).await {
             let Some((node, answer)) = outcome else { continue };
             // A node may run with its own folder at one of its addresses, and with an empty one at the other.

@@ -1,12 +1,12 @@
 //! Gathers `/page.json`: the report of `ringfort status --json`, the ring, the moves, and the activity of each process.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_net::page::Process;
 use ringfort_net::{ask_cluster, control_hello, decode_events};
+use ringfort_ordered::OrderedSet;
 use ringfort_resolver::next_finished;
 use ringfort_ring::{HashRing, NodeId, NodeSpec, TOKENS_PER_WEIGHT};
 use ringfort_session::{Event, EventKind, Query};
@@ -40,7 +40,7 @@ struct Report<'a> {
     moves: Vec<Move<'a>>,
     events: Vec<Merged>,
     /// The kinds of which a node may have more events than it has sent.
-    cut_event_kinds: BTreeSet<EventKind>,
+    cut_event_kinds: OrderedSet<EventKind>,
 }
 
 /// A partition whose replicas are changing.

@@ -4,6 +4,7 @@
 //! own, in which a change is an epoch that reaches each node by chance.
 
 use crate::laws::answered_change_holds;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use ringfort_samples::{five_nodes, sample_map};
 use ringfort_session::access_lease::{
@@ -11,7 +12,6 @@ use ringfort_session::access_lease::{
 };
 use ringfort_session::random::Random;
 use ringfort_wire::ClusterMap;
-use std::collections::{BTreeMap, BTreeSet};
 
 const STEP_US: u64 = 25_000;
 const STEPS: u64 = 2400;
@@ -40,7 +40,7 @@ struct Process {
     until_us: u64,
     grants: Grants,
     /// Its request to each node, with the time at which it was sent.
-    exchanges: BTreeMap<usize, (u64, Exchange)>,
+    exchanges: OrderedMap<usize, (u64, Exchange)>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -55,13 +55,13 @@ struct World {
     random: Random,
     now_us: u64,
     /// The map of each epoch.
-    maps: BTreeMap<u64, ClusterMap>,
+    maps: OrderedMap<u64, ClusterMap>,
     /// The nodes, and then the proxies.
     processes: Vec<Process>,
     /// The pairs of processes between which nothing arrives.
-    cuts: BTreeSet<(usize, usize)>,
+    cuts: OrderedSet<(usize, usize)>,
     /// The latest report of each node on the newest change, with its time.
-    reports: BTreeMap<usize, (u64, AccessReport)>,
+    reports: OrderedMap<usize, (u64, AccessReport)>,
     changed_us: u64,
     answered_epoch: u64,
 }
@@ -86,7 +86,7 @@ impl World {
             stored_epoch: map.epoch,
             until_us: 0,
             grants: Grants::default(),
-            exchanges: BTreeMap::new(),
+            exchanges: OrderedMap::new(),
         };
         let processes = nodes.chain([const { None }; PROXIES]).map(process).collect();
         let (answered_epoch, maps) = (map.epoch, [(map.epoch, map)].into());

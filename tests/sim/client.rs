@@ -7,9 +7,10 @@ use crate::history::{
 use crate::options::has_memory_limit;
 use crate::transaction::TransactionState;
 use ringfort_loadgen::linear::Op;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::reply::{self, Value};
 use ringfort_testing::Rng;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// An operation in flight.
 #[derive(Debug, Clone)]
@@ -55,7 +56,7 @@ pub(crate) struct Client {
     /// Number of tokens sent on the current connection.
     pub(crate) tokens: u32,
     /// The last token sent to each list on the current connection.
-    pub(crate) last_tokens: BTreeMap<Key, Token>,
+    pub(crate) last_tokens: OrderedMap<Key, Token>,
     /// Raised by each request and reply, so that a timeout event can tell whether it is stale.
     pub(crate) asked: u64,
 }
@@ -76,7 +77,7 @@ impl Client {
             guess: Vec::new(),
             connection: 0,
             tokens: 0,
-            last_tokens: BTreeMap::new(),
+            last_tokens: OrderedMap::new(),
             asked: 0,
         }
     }

@@ -6,8 +6,8 @@ use crate::check::sequence::{List, Sequence, Token};
 use crate::check::{NEVER, Span};
 use crate::transaction::{Pair, Step};
 use ringfort_loadgen::linear::{self, Call, Fault, Op};
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::UNSHARDED_DATABASES;
-use std::collections::BTreeMap;
 
 /// Bytes of one token in a list.
 const TOKEN_BYTES: usize = 12;
@@ -268,11 +268,11 @@ pub(crate) enum Outcome {
 /// The histories of all keys.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    registers: BTreeMap<Key, Register>,
-    counters: BTreeMap<Key, Sequence>,
-    lists: BTreeMap<Key, List>,
-    ephemerals: BTreeMap<Key, Ephemeral>,
-    mixed: BTreeMap<Key, Vec<Call>>,
+    registers: OrderedMap<Key, Register>,
+    counters: OrderedMap<Key, Sequence>,
+    lists: OrderedMap<Key, List>,
+    ephemerals: OrderedMap<Key, Ephemeral>,
+    mixed: OrderedMap<Key, Vec<Call>>,
     pub(crate) done: u64,
     pub(crate) failed: u64,
     pub(crate) unknown: u64,

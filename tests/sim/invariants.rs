@@ -15,9 +15,9 @@ use crate::recorded::Recorder;
 use ringfort_engine::shard::membership::{Change, Membership};
 use ringfort_engine::shard::raft::ENTRY_CHANGE;
 use ringfort_engine::shard::{Group, Machine};
+use ringfort_ordered::OrderedMap;
 use ringfort_testing::Rng;
 use ringfort_wire::{ClusterMap, GroupId};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use twox_hash::XxHash3_64;
 
@@ -36,19 +36,19 @@ struct Seen {
     /// Index up to which the replica's committed entries have been compared.
     compared: u64,
     members: Membership,
-    sessions: BTreeMap<u64, u64>,
+    sessions: OrderedMap<u64, u64>,
 }
 
 /// What has been observed of one incarnation of a group.
 #[derive(Debug, Default)]
 struct Known {
     /// The leader's replica id, by term.
-    leaders: BTreeMap<u64, u64>,
-    committed: BTreeMap<u64, Committed>,
+    leaders: OrderedMap<u64, u64>,
+    committed: OrderedMap<u64, Committed>,
     order: PrimaryOrder,
-    digests: BTreeMap<u64, u64>,
+    digests: OrderedMap<u64, u64>,
     /// Hash of the reply of each (session, seq), as stored.
-    replies: BTreeMap<(u64, u64), u64>,
+    replies: OrderedMap<(u64, u64), u64>,
     /// Each replica's state at its last check, by node.
     replicas: Vec<Option<Seen>>,
 }
@@ -57,7 +57,7 @@ struct Known {
 #[derive(Debug, Default)]
 pub(crate) struct Invariants {
     /// Keyed by group and incarnation, because a restarted group may have lost committed entries.
-    groups: BTreeMap<(GroupId, u32), Known>,
+    groups: OrderedMap<(GroupId, u32), Known>,
     /// Each replica's view at its last check, by node and group. It lets most checks return early.
     checked: Vec<Vec<Option<View>>>,
     /// The number of reads that each replica had answered as a leader at its last check, by node and group.
@@ -67,9 +67,9 @@ pub(crate) struct Invariants {
     /// For each node, its map and the newest map at their last comparison.
     compared: Vec<Option<[Arc<ClusterMap>; 2]>>,
     /// Unanswered writes of proxies: (connection, life, request id) to (group, session, seq).
-    asked: BTreeMap<(usize, u64, u64), (GroupId, u64, u64)>,
+    asked: OrderedMap<(usize, u64, u64), (GroupId, u64, u64)>,
     /// Hash of the reply to each (group, session, seq), as a proxy received it.
-    told: BTreeMap<(GroupId, u64, u64), u64>,
+    told: OrderedMap<(GroupId, u64, u64), u64>,
     /// Number of outgoing batches of Raft messages so far.
     promising: u64,
     /// Checks each committed entry, in runs with distributed transactions or splits.
@@ -89,7 +89,7 @@ pub(crate) struct Invariants {
     /// Number of times that a node was declared down.
     pub(crate) downs: u64,
     /// Changes of a partition's number of replicas, by the old and the new number.
-    pub(crate) resizes: BTreeMap<(usize, usize), u64>,
+    pub(crate) resizes: OrderedMap<(usize, usize), u64>,
 }
 
 impl Invariants {
@@ -180,7 +180,7 @@ impl Invariants {
             last_term: 0,
             compared: 0,
             members: Membership::default(),
-            sessions: BTreeMap::new(),
+            sessions: OrderedMap::new(),
         });
         seen.compared = seen.compared.max(raft.mark_index());
         while seen.compared < now.commit {
@@ -263,7 +263,7 @@ impl Invariants {
         told(laws::equal_states(applied, theirs, digest))?;
         let Machine::Partition(machine) = group.machine() else { return Ok(()) };
         told(laws::run_as_tried(machine.differing_writes()))?;
-        let sessions: BTreeMap<u64, u64> = machine.sessions().collect();
+        let sessions: OrderedMap<u64, u64> = machine.sessions().collect();
         for (session, last) in &sessions {
             let before = seen.sessions.get(session).copied().unwrap_or(0);
             told(laws::growing_session(*session, before, *last))?;

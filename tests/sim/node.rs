@@ -10,11 +10,12 @@ use ringfort_engine::shard::raft::TICK_MS;
 use ringfort_engine::worker::{
     Core, Job, JobDone, MetaVote, Shared, WorkerMessage, WorkerOptions, worker_of,
 };
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_testing::MemDisk;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::cell::Cell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Wall-clock time at the start of a run: a day in 2023.
@@ -105,7 +106,7 @@ pub(crate) struct Worker {
     pub(crate) has_flush: bool,
     pub(crate) mail: VecDeque<WorkerMessage>,
     /// Transfer numbers of received snapshots that are not durable yet, by group and index.
-    pub(crate) received: BTreeMap<(u16, u64), u64>,
+    pub(crate) received: OrderedMap<(u16, u64), u64>,
 }
 
 /// One node.
@@ -133,7 +134,7 @@ pub(crate) struct Node {
     /// How the process will die when an injected disk failure takes effect, if one is pending.
     pub(crate) doom: Option<Death>,
     /// The commit indexes when a fault of the disk last ended the process, by the number of splits and the group.
-    pub(crate) last_commits: BTreeMap<(u8, GroupId), u64>,
+    pub(crate) last_commits: OrderedMap<(u8, GroupId), u64>,
     /// Whether the disk's capacity is currently limited.
     pub(crate) is_full: bool,
     /// Id of the node's data folder.
@@ -158,7 +159,7 @@ impl Node {
             has_turn: false,
             has_flush: false,
             mail: VecDeque::new(),
-            received: BTreeMap::new(),
+            received: OrderedMap::new(),
         };
         Self {
             id: NodeId(format!("n{}", number + 1)),
@@ -175,7 +176,7 @@ impl Node {
             has_vanished: false,
             slow_until: 0,
             doom: None,
-            last_commits: BTreeMap::new(),
+            last_commits: OrderedMap::new(),
             is_full: false,
             store_id: number as u128 + 1,
             level: options.first_version(),

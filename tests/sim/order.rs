@@ -4,7 +4,7 @@ use crate::laws::{self, CheckResult, Proposal, View};
 use ringfort_engine::log::LogEntry;
 use ringfort_engine::shard::Group;
 use ringfort_engine::shard::raft::ENTRY_NORMAL;
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 use twox_hash::XxHash3_64;
 
 /// What has been proposed and committed in one incarnation of a group.
@@ -12,11 +12,11 @@ use twox_hash::XxHash3_64;
 pub(crate) struct PrimaryOrder {
     /// The first proposal of each entry with operations, by the hash of its data. The data includes the leader's time and
     /// a random seed, so an entry is recognised even if it reappears with another index or term.
-    proposals: BTreeMap<u64, Proposal>,
+    proposals: OrderedMap<u64, Proposal>,
     /// Index and proposal of the last committed entry.
     last: Option<(u64, Proposal)>,
     /// Index of the last committed entry of each term.
-    term_ends: BTreeMap<u64, u64>,
+    term_ends: OrderedMap<u64, u64>,
 }
 
 impl PrimaryOrder {

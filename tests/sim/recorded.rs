@@ -20,11 +20,11 @@ use ringfort_cluster::meta::MetaMachine;
 use ringfort_engine::shard::machine::PartitionMachine;
 use ringfort_engine::shard::raft::ENTRY_CHANGE;
 use ringfort_engine::shard::{Group, Machine};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::level;
 use ringfort_wire::frame::{Reader, put_bytes};
 use ringfort_wire::request::Status;
 use ringfort_wire::{ClusterMap, GroupId};
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
 use std::path::Path;
@@ -44,12 +44,12 @@ struct Outcome {
 #[derive(Debug)]
 pub(crate) struct Recorder {
     first_map: ClusterMap,
-    logs: BTreeMap<GroupId, Vec<Vec<u8>>>,
+    logs: OrderedMap<GroupId, Vec<Vec<u8>>>,
 }
 
 impl Recorder {
     pub(crate) fn new(first_map: ClusterMap) -> Self {
-        Self { first_map, logs: BTreeMap::new() }
+        Self { first_map, logs: OrderedMap::new() }
     }
 
     /// Takes note that `group` has committed the entry at `index`.
@@ -135,13 +135,13 @@ fn restart_from_snapshot(machine: &mut Machine) {
 }
 
 /// Replays a file's logs on two replicas, of which one often restarts from a snapshot. Returns the levels of the partitions' states.
-fn replay(file: &Path) -> BTreeSet<u16> {
+fn replay(file: &Path) -> OrderedSet<u16> {
     let mut bytes = Vec::new();
     GzDecoder::new(File::open(file).unwrap()).read_to_end(&mut bytes).unwrap();
     let mut reader = Reader::new(&bytes, "recorded run");
     let map = ClusterMap::from_json(reader.bytes().unwrap()).unwrap();
     let name = file.display();
-    let mut levels = BTreeSet::new();
+    let mut levels = OrderedSet::new();
     while !reader.is_empty() {
         let group = GroupId(reader.u16().unwrap());
         let mut steady = first_state(&map, group);
@@ -171,7 +171,7 @@ fn replay(file: &Path) -> BTreeSet<u16> {
 #[test]
 fn logs_of_every_level_replay_to_their_digests() {
     let files = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("recorded")).unwrap();
-    let levels: BTreeSet<u16> = files.flat_map(|file| replay(&file.unwrap().path())).collect();
+    let levels: OrderedSet<u16> = files.flat_map(|file| replay(&file.unwrap().path())).collect();
     for level in level::FIRST..level::NEWEST {
         assert!(levels.contains(&level), "no recorded run has entries of level {level}");
     }

@@ -302,7 +302,10 @@ impl NodeConfig {
 
 impl Config {
     /// The peer addresses in this file and in `map`. Either may be out of date.
-    pub fn peer_addresses(&self, map: &ringfort_wire::ClusterMap) -> std::collections::BTreeSet<PeerAddress> {
+    pub fn peer_addresses(
+        &self,
+        map: &ringfort_wire::ClusterMap,
+    ) -> ringfort_ordered::OrderedSet<PeerAddress> {
         let configured = self.nodes.iter().map(|node| (&node.id, node.advertised_peer()));
         let mapped = map.nodes.iter().map(|node| (&node.id, node.peer.clone()));
         configured.chain(mapped).map(|(node, address)| PeerAddress { node: node.clone(), address }).collect()

@@ -10,12 +10,12 @@
 //!   vote is then needed, so the newest log wins. The rest start by the first rule.
 
 use crate::sort;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::MapGroup;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// How far a data folder has got. No crash takes back what a node has reported of it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +57,7 @@ pub enum FolderState {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RepairStep {
     /// Ask again later. These nodes may have newer data, or must start first.
-    Wait(BTreeSet<NodeId>),
+    Wait(OrderedSet<NodeId>),
     /// Start once the meta group has committed an entry without this node, with the map that follows from it.
     StartAfterCommit,
     /// Start with the newest map that any member has.
@@ -70,7 +70,7 @@ pub struct Survey<'a> {
     /// The newest map among the answers.
     pub map: &'a ClusterMap,
     /// The state of each member that has answered.
-    pub states: &'a BTreeMap<NodeId, FolderState>,
+    pub states: &'a OrderedMap<NodeId, FolderState>,
 }
 
 impl<'a> Survey<'a> {
@@ -85,7 +85,7 @@ impl<'a> Survey<'a> {
                     && group.loss_accepted_ms.is_none()
         };
         let needed = self.groups().filter(is_at_risk).flat_map(MapGroup::nodes);
-        let absent: BTreeSet<_> =
+        let absent: OrderedSet<_> =
             needed.filter(|node| self.state(node) == FolderState::Unchecked).cloned().collect();
         if !absent.is_empty() {
             return RepairStep::Wait(absent);
@@ -100,7 +100,7 @@ impl<'a> Survey<'a> {
             _ => None,
         };
         let newest_first = sort::distinct(voters.into_iter().filter_map(meta_end));
-        let first: BTreeSet<_> =
+        let first: OrderedSet<_> =
             newest_first.into_iter().take(missing).map(|(_, node)| node.clone()).collect();
         // With too few folders left for any majority, the nodes must run for `ringfort recover`.
         if first.contains(node) || first.len() < missing {
@@ -126,7 +126,7 @@ impl<'a> Survey<'a> {
         self.count_current(&voters) * 2 > voters.len()
     }
 
-    fn count_current(&self, nodes: &BTreeSet<&NodeId>) -> usize {
+    fn count_current(&self, nodes: &OrderedSet<&NodeId>) -> usize {
         nodes.iter().filter(|node| self.state(node) == FolderState::Current).count()
     }
 
@@ -136,9 +136,9 @@ impl<'a> Survey<'a> {
 }
 
 /// The nodes whose replicas vote, as far as the map knows.
-fn voters(group: &MapGroup) -> BTreeSet<&NodeId> {
+fn voters(group: &MapGroup) -> OrderedSet<&NodeId> {
     let voters = group.peers().filter(|replica| !group.joining.contains(&replica.id));
-    let voters: BTreeSet<_> = voters.map(|replica| &replica.node).collect();
+    let voters: OrderedSet<_> = voters.map(|replica| &replica.node).collect();
     if voters.is_empty() { group.nodes() } else { voters }
 }
 

@@ -8,10 +8,10 @@ pub use imports::ImportStatus;
 
 use crate::config::StartKeys;
 use crate::meta::plan::split::SplitRoom;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::Event;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The age from which writes that are not synced are reported as a problem. A sync normally starts within a second.
 pub const UNSYNCED_MS_MAX: u64 = 5_000;
@@ -64,10 +64,10 @@ pub struct NodeReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub started_with: Option<StartKeys>,
     /// For each host name whose lookup is slow or fails, a description of the problem.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub lookup_problems: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "OrderedMap::is_empty")]
+    pub lookup_problems: OrderedMap<String, String>,
     #[serde(default)]
-    pub unreached: BTreeSet<NodeId>,
+    pub unreached: OrderedSet<NodeId>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refusing_ports: Vec<String>,
     /// The partitions whose replicas on this node have diverged.

@@ -239,9 +239,9 @@ mod armed {
     use super::{CONTROL, Point};
     use crate::clock::{Clock as _, SystemClock};
     use parking_lot::Mutex;
+    use ringfort_ordered::OrderedMap;
     use rustix::io::Errno;
     use rustix::process::{Signal, getpid, kill_process};
-    use std::collections::BTreeMap;
     use std::fs::File;
     use std::io::{self, Write as _};
     use std::path::{Path, PathBuf};
@@ -263,8 +263,8 @@ mod armed {
     /// The parsed control file.
     #[derive(Debug, Default, PartialEq, Eq)]
     pub(super) struct Settings {
-        pub(super) actions: BTreeMap<&'static str, Action>,
-        pub(super) limits: BTreeMap<String, u64>,
+        pub(super) actions: OrderedMap<&'static str, Action>,
+        pub(super) limits: OrderedMap<String, u64>,
     }
 
     impl Settings {

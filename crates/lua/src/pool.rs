@@ -2,8 +2,8 @@
 //! whether it was cached.
 
 use core::cell::RefCell;
-use std::collections::BTreeMap;
 
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::Rules;
 
 use crate::{Engine, Script, Sha};
@@ -33,9 +33,9 @@ pub struct Pool {
     #[expect(clippy::vec_box, reason = "engines are handed out and back without being copied")]
     idle: Vec<Box<Engine>>,
     /// Recently used scripts. When this generation is full it replaces `old`, whose scripts are dropped.
-    young: BTreeMap<(Sha, Kind), Script>,
+    young: OrderedMap<(Sha, Kind), Script>,
     young_bytes: usize,
-    old: BTreeMap<(Sha, Kind), Script>,
+    old: OrderedMap<(Sha, Kind), Script>,
 }
 
 impl Pool {

@@ -14,12 +14,12 @@ use crate::system::random;
 use core::cell::{Cell, RefCell};
 use core::convert::Infallible;
 use core::time::Duration;
+use ringfort_ordered::OrderedSet;
 use ringfort_resolver::next_finished;
 use ringfort_ring::NodeId;
 use ringfort_session::access_lease::{AccessLease, Grant, Holder, RENEW_US};
 use ringfort_session::clients::LeaseState;
 use ringfort_wire::{ClusterMap, FrameKind};
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -75,7 +75,7 @@ impl LeaseKeeper {
 
     /// Renews the lease for as long as it is polled. Each completion of `new_map` must stand for a newer map of the process.
     pub async fn keep(&self, port: &LeasedPort<'_>, mut new_map: impl AsyncFnMut()) -> Infallible {
-        let (mut nodes, mut links) = (BTreeSet::new(), Vec::new());
+        let (mut nodes, mut links) = (OrderedSet::new(), Vec::new());
         let mut tick = Box::pin(sleep(TICK));
         loop {
             let map = self.publish(port);

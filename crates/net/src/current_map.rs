@@ -8,11 +8,11 @@ use crate::directory::Directory;
 use crate::link::Link;
 use crate::peer::invalid;
 use core::time::Duration;
+use ringfort_ordered::OrderedSet;
 use ringfort_resolver::{next_finished, resolver};
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::Hello;
 use ringfort_wire::{ClusterMap, FrameKind, PeerSecret, frame};
-use std::collections::BTreeSet;
 use std::io;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -43,7 +43,7 @@ pub async fn survey(
     secret: Option<&PeerSecret>,
 ) -> Survey {
     let mut map = known.clone();
-    let mut answered = BTreeSet::from([NodeId(hello.node.clone())]);
+    let mut answered = OrderedSet::from([NodeId(hello.node.clone())]);
     let mut asked = answered.clone();
     let mut running = Vec::new();
     let deadline = Instant::now() + WAIT_MAX;
@@ -79,7 +79,7 @@ fn nodes_to_ask(map: &ClusterMap) -> impl Iterator<Item = &NodeId> {
     members.into_iter().chain(others)
 }
 
-fn has_majority(map: &ClusterMap, answered: &BTreeSet<NodeId>) -> bool {
+fn has_majority(map: &ClusterMap, answered: &OrderedSet<NodeId>) -> bool {
     let members = map.meta.nodes();
     2 * members.iter().filter(|member| answered.contains(member)).count() > members.len()
 }

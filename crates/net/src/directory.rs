@@ -5,11 +5,11 @@ use crate::peer::{self, invalid};
 use core::pin::pin;
 use core::time::Duration;
 use parking_lot::Mutex;
+use ringfort_ordered::OrderedMap;
 use ringfort_resolver::resolver;
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Hello, HelloAck};
 use ringfort_wire::{ClusterMap, PeerSecret};
-use std::collections::BTreeMap;
 use std::io;
 
 /// How long the directory's address is tried alone before the map's is tried too. An outdated address may be silent
@@ -18,7 +18,7 @@ const HEAD_START: Duration = Duration::from_millis(100);
 
 /// A second peer address for each node: the one in the config file, or one that the node has reported since.
 #[derive(Debug, Default)]
-pub struct Directory(Mutex<BTreeMap<NodeId, String>>);
+pub struct Directory(Mutex<OrderedMap<NodeId, String>>);
 
 impl Directory {
     /// Records an address of a node, and starts resolving its name.

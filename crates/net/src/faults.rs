@@ -16,7 +16,7 @@ use core::net::SocketAddr;
 use core::sync::atomic::{AtomicBool, Ordering};
 use core::time::Duration;
 use parking_lot::{Condvar, Mutex};
-use std::collections::{BTreeMap, BTreeSet};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::OnceLock;
@@ -51,11 +51,11 @@ struct Faults {
 #[derive(Debug)]
 struct State {
     /// Node names by peer address, from the config file.
-    nodes: BTreeMap<SocketAddr, String>,
+    nodes: OrderedMap<SocketAddr, String>,
     /// The names of the peers of accepted links, by remote address.
-    greeted: BTreeMap<SocketAddr, String>,
+    greeted: OrderedMap<SocketAddr, String>,
     /// The end time of the cut from each name.
-    cuts: BTreeMap<String, Instant>,
+    cuts: OrderedMap<String, Instant>,
     disk_full: Option<Instant>,
     /// The extra time that a sync takes, and the end of that fault.
     disk_slow: Option<(Duration, Instant)>,
@@ -89,8 +89,13 @@ impl State {
 /// The timer thread cannot be started.
 pub fn enable(nodes: impl IntoIterator<Item = (String, SocketAddr)>) -> io::Result<()> {
     let nodes = nodes.into_iter().map(|(name, address)| (address, name)).collect();
-    let state =
-        State { nodes, greeted: BTreeMap::new(), cuts: BTreeMap::new(), disk_full: None, disk_slow: None };
+    let state = State {
+        nodes,
+        greeted: OrderedMap::new(),
+        cuts: OrderedMap::new(),
+        disk_full: None,
+        disk_slow: None,
+    };
     let faults = Faults {
         state: Mutex::new(state),
         wake: Condvar::new(),
@@ -160,7 +165,7 @@ pub async fn greeted(stream: &TcpStream, name: &str) {
     {
         let mut state = faults.state.lock();
         if GREETED_MAX <= state.greeted.len() {
-            let mut open = BTreeSet::new();
+            let mut open = OrderedSet::new();
             let note = |_: &OwnedFd, address| {
                 open.insert(address);
             };
@@ -239,7 +244,7 @@ fn describe(state: &State) -> String {
     let left = |until: &Instant| {
         u64::try_from(until.saturating_duration_since(now()).as_millis()).unwrap_or(u64::MAX)
     };
-    let cuts: BTreeMap<_, _> = state.cuts.iter().map(|(name, until)| (name, left(until))).collect();
+    let cuts: OrderedMap<_, _> = state.cuts.iter().map(|(name, until)| (name, left(until))).collect();
     let slow = state.disk_slow.as_ref().map(|(_, until)| left(until));
     serde_json::json!({ "cuts": cuts, "disk_full": state.disk_full.as_ref().map(left), "disk_slow": slow })
         .to_string()

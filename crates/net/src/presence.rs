@@ -2,11 +2,11 @@
 
 use crate::link::{self, Link};
 use crate::peer;
+use ringfort_ordered::OrderedSet;
 use ringfort_resolver::{next_finished, resolver};
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Hello, HelloAck, ProbeAck};
 use ringfort_wire::{ClusterMap, FrameKind, PeerSecret, frame};
-use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -55,7 +55,7 @@ pub struct Prober<'a> {
 
 impl Prober<'_> {
     /// Asks at all addresses. The answers are in the order of the addresses.
-    pub async fn probe_all(&self, addresses: BTreeSet<PeerAddress>) -> Vec<(PeerAddress, Presence)> {
+    pub async fn probe_all(&self, addresses: OrderedSet<PeerAddress>) -> Vec<(PeerAddress, Presence)> {
         let ask = |at: PeerAddress| Box::pin(async move { (self.probe(&at.address).await, at) });
         let mut running: Vec<_> = addresses.into_iter().map(ask).collect();
         let mut answers = Vec::new();

@@ -12,7 +12,8 @@ use crate::name::Name;
 use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
 use parking_lot::{Condvar, Mutex};
-use std::collections::{BTreeMap, VecDeque};
+use ringfort_ordered::OrderedMap;
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::Instant;
@@ -53,7 +54,7 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    names: BTreeMap<String, Name>,
+    names: OrderedMap<String, Name>,
     /// Names whose lookup waits for a thread.
     queue: VecDeque<String>,
     threads: usize,

@@ -13,10 +13,10 @@ mod quorums;
 
 pub use grants::{AccessReport, Grants, holds_everywhere};
 use quorums::Quorums;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// The length of a lease, and so the time for which a silent process delays a change.
 pub const LEASE_US: u64 = 2_000_000;
@@ -66,7 +66,7 @@ pub struct AccessLease {
     /// The node that the holder is.
     own_node: Option<NodeId>,
     /// Until when each node vouches.
-    vouched: BTreeMap<NodeId, u64>,
+    vouched: OrderedMap<NodeId, u64>,
     until_us: u64,
     /// Until when a majority of the meta group vouches.
     meta_until_us: u64,
@@ -83,7 +83,7 @@ impl AccessLease {
         Self {
             holder,
             own_node,
-            vouched: BTreeMap::new(),
+            vouched: OrderedMap::new(),
             until_us: 0,
             meta_until_us: 0,
             meta_quorums: Default::default(),

@@ -25,10 +25,10 @@ use crate::replies::ReplyQueue;
 use crate::session::{Handed, Pending};
 use crate::{Args, ClientCommand, Host, OUTPUT_PAUSE_BYTES, Session, Slots, Ticket};
 use core::ops::Range;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, CommandSpec, Scope};
 use ringfort_ring::unsharded_slot;
 use ringfort_wire::transaction::put_command;
-use std::collections::BTreeMap;
 use writes::has_few_writes_ahead;
 
 /// Bytes of commands at which a batch ends. A session reads that much ahead while it waits for one.
@@ -193,7 +193,7 @@ impl Batch {
     }
 
     /// Prepares one entry for the host.
-    fn single(&mut self, index: usize, pending: &BTreeMap<Ticket, Pending>) -> Handed {
+    fn single(&mut self, index: usize, pending: &OrderedMap<Ticket, Pending>) -> Handed {
         let Self { entries, bytes, args, .. } = self;
         let entry = &entries[index];
         if !pending.is_empty()

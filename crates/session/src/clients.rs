@@ -39,10 +39,10 @@ use core::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64};
 use memory::SharedMemory;
 use parking_lot::Mutex;
 use pause::Pause;
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::settings::{self, OutputLimit};
 use slow_log::SlowLog;
-use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::sync::{Arc, OnceLock};
 
@@ -90,7 +90,7 @@ pub struct Clients {
     pub(crate) machine_bytes: AtomicU64,
     role: Mutex<SentinelRole>,
     /// The record of each connection, by CLIENT ID.
-    records: Mutex<BTreeMap<u64, Arc<Record>>>,
+    records: Mutex<OrderedMap<u64, Arc<Record>>>,
     /// What is added to the number of a connection to give its CLIENT ID.
     id_offset: AtomicU64,
     cluster_queries: ClusterQueries,

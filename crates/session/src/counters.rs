@@ -5,10 +5,10 @@
 use crate::clients::{Clients, DisconnectReason};
 use crate::transaction_stats::TransactionEvent as Event;
 use parking_lot::Mutex;
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::counters::Port::Proxy;
 use ringfort_wire::counters::Section::{Replication, Stats};
 use ringfort_wire::counters::{Counters, GAUGE, TOTAL, Table as _};
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 ringfort_wire::counters! {
@@ -112,7 +112,7 @@ pub struct DataStats {
 pub(crate) struct Baselines {
     own_at_reset: Mutex<PortCounters>,
     /// By TCP port, because each worker's own port has other data behind it.
-    data: Mutex<BTreeMap<u16, Baseline>>,
+    data: Mutex<OrderedMap<u16, Baseline>>,
     /// The misses since the last reset that no node has counted.
     own_misses: AtomicU64,
 }

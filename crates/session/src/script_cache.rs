@@ -14,8 +14,8 @@ pub use reach::Reach;
 
 use pipelining::Pipelining;
 use ringfort_lua::Flags;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::Slot;
-use std::collections::BTreeMap;
 
 /// Most entries of a worker's cache. A full cache is cleared; each entry costs one read to learn again.
 const ENTRIES_MAX: usize = 1 << 17;
@@ -123,7 +123,7 @@ impl ScriptKey {
 /// Where a worker has seen scripts stored. SCRIPT FLUSH and eviction make entries stale.
 #[derive(Debug, Default)]
 pub(crate) struct ScriptCache {
-    entries: BTreeMap<ScriptKey, Traits>,
+    entries: OrderedMap<ScriptKey, Traits>,
     /// When [`ScriptCache::expire`] next checks the partitions' scripts, µs.
     check_at_us: u64,
     /// Bytes of scripts that the process has loaded since the cache was cleared.

@@ -59,9 +59,9 @@ use crate::replies::recent_args::RecentArgs;
 
 use crate::replies::ReplyQueue;
 use crate::{Slots, Ticket};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{CommandSpec, Protocol};
 use ringfort_wire::MetaChange;
-use std::collections::BTreeMap;
 
 /// Most unanswered commands of one session (fewer while its replies are large); at the limit it stops decoding and its caller stops reading the socket.
 pub const PIPELINE_MAX: usize = 1024;
@@ -193,7 +193,7 @@ pub struct Session {
     pub(crate) flush: flush::TimedFlush,
     pub(crate) replies: ReplyQueue,
     recent_args: RecentArgs,
-    pub(crate) pending: BTreeMap<Ticket, Pending>,
+    pub(crate) pending: OrderedMap<Ticket, Pending>,
     pub(crate) awaited: awaited::Awaited,
     pub(crate) due: Option<Due>,
     /// A change for the meta group that the caller has not taken yet.
@@ -236,7 +236,7 @@ impl Session {
             flush: Default::default(),
             replies,
             recent_args: RecentArgs::default(),
-            pending: BTreeMap::new(),
+            pending: OrderedMap::new(),
             awaited: Default::default(),
             due: None,
             meta_request: None,

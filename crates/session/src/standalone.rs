@@ -17,9 +17,9 @@ use crate::commands::blocking::Goal;
 use crate::connection::{Connection, Outcome, SYNTAX};
 use crate::dispatch::Dispatch;
 use crate::{Args, Host, Session};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::Command;
 use ringfort_wire::acl::{Denial, Reason, Selector, User};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The reply to CONFIG REWRITE and ACL SAVE, which would promise that a change outlives the process.
@@ -47,7 +47,7 @@ pub struct Standalone {
     /// Whether the data outlives the process.
     pub keeps_data: bool,
     /// What CONFIG GET shows for fixed settings such as `dir`.
-    pub shown: BTreeMap<&'static str, String>,
+    pub shown: OrderedMap<&'static str, String>,
     /// The commands that `rename-command` has turned off, in lower case.
     pub disabled: Arc<[String]>,
     /// The requests of SAVE and BGSAVE.

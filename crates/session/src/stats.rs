@@ -6,8 +6,8 @@
 
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{CommandSpec, Scope, commands};
-use std::collections::BTreeMap;
 
 /// Powers of two of the latency histogram, from 1 µs on: the last one ends at 16.8 s.
 const OCTAVES: usize = 24;
@@ -86,7 +86,7 @@ pub struct Stats {
     bytes_in: Count,
     bytes_out: Count,
     /// Error replies by their first word.
-    errors: Mutex<BTreeMap<String, u64>>,
+    errors: Mutex<OrderedMap<String, u64>>,
 }
 
 impl Default for Stats {
@@ -166,7 +166,7 @@ impl Stats {
     }
 
     /// Adds this worker's errors to `counts`, by their first word.
-    pub(crate) fn add_errors_to(&self, counts: &mut BTreeMap<String, u64>) {
+    pub(crate) fn add_errors_to(&self, counts: &mut OrderedMap<String, u64>) {
         let errors = self.errors.lock();
         // A redirection is part of the cluster protocol, and no failure.
         for (word, count) in errors.iter().filter(|(word, _)| *word != "MOVED" && *word != "ASK") {
@@ -270,7 +270,7 @@ pub struct Snapshot {
     /// Bytes that went to clients.
     pub bytes_out: u64,
     /// Error replies by their first word.
-    pub errors: BTreeMap<String, u64>,
+    pub errors: OrderedMap<String, u64>,
     /// Connections accepted, those that were turned away included.
     pub connections: u64,
     /// Connections turned away because there were too many.

@@ -17,8 +17,8 @@ mod tests;
 mod values;
 
 use core::ops::Range;
-use std::collections::BTreeMap;
 
+use ringfort_ordered::OrderedMap;
 use ringfort_rdb::Texts;
 use ringfort_resp::{Command, Effect};
 
@@ -51,11 +51,11 @@ pub struct EffectLog {
     /// The database, the name and the arguments of a command that has become a task.
     running: Option<(u8, Command, Texts)>,
     /// What the running command has changed in each stream.
-    journals: BTreeMap<Vec<u8>, Journal>,
+    journals: OrderedMap<Vec<u8>, Journal>,
     /// The ranks that the running command removes from a sorted set.
     ranks: Range<usize>,
     /// What the running command has changed in each document, unless that is the root.
-    changed_nodes: BTreeMap<Vec<u8>, ChangedNode>,
+    changed_nodes: OrderedMap<Vec<u8>, ChangedNode>,
     /// The stored size of the filter that the running command has found.
     filter_len: Option<usize>,
 }

@@ -6,8 +6,9 @@ mod ghosts;
 pub(crate) mod growth;
 pub(crate) mod memory;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::{ImpliedTags, UNSHARDED_DATABASES};
 
 use crate::{
@@ -61,7 +62,7 @@ pub struct Evictor {
     /// Hashes of the victims that have been proposed but not deleted yet.
     chosen: HashSet<u64>,
     /// By database and offset of a stripe, the segment from which `volatile-random` last took a key with an expiry.
-    cursors: BTreeMap<(u8, u16), u32>,
+    cursors: OrderedMap<(u8, u16), u32>,
     /// The slots in which no key may be chosen, ascending.
     spared: Vec<u16>,
     random: u64,
@@ -395,7 +396,7 @@ mod tests {
                 session.run(&format!("SET {i} v EX 1000"));
             }
             session.run("SET persistent v");
-            let mut counts = BTreeMap::new();
+            let mut counts = OrderedMap::new();
             let mut evictor = Evictor::new(7);
             for _ in 0..4100 {
                 let victims = session.store.victims(&mut evictor, 1, 1);

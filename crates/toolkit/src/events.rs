@@ -1,9 +1,9 @@
 //! Merges the events of several nodes, for `ringfort events` and the page.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use ringfort_cluster::sort;
+use ringfort_ordered::OrderedMap;
 use ringfort_session::{Event, EventKind, Sender};
 use serde::Serialize;
 
@@ -44,7 +44,7 @@ pub struct Merged {
     subject: String,
     /// How many partitions each source has reported.
     #[serde(skip)]
-    partitions: BTreeMap<String, u32>,
+    partitions: OrderedMap<String, u32>,
 }
 
 impl Merged {
@@ -92,7 +92,7 @@ pub fn merge(mut events: Vec<Event>) -> Vec<Merged> {
                 sentence: event.sentence(),
                 ids: vec![id],
                 subject,
-                partitions: BTreeMap::from([(event.source.clone(), partitions)]),
+                partitions: OrderedMap::from([(event.source.clone(), partitions)]),
                 time: time::format(event.time_ms),
                 time_ms: event.time_ms,
                 kind: event.kind,

@@ -2,12 +2,11 @@
 
 pub mod invisible;
 
-use std::collections::BTreeMap;
-
 use anyhow::Context as _;
 use ringfort_client::Login;
 use ringfort_client::terminal::escape;
 use ringfort_cluster::sort;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Value, commands};
 use ringfort_wire::acl::{DEFAULT_USER, OPEN_LINE, USERS_BYTES_MAX, USERS_MAX, User, check_name};
 
@@ -20,7 +19,7 @@ pub const AUX_NAME: &str = "ringfort-users";
 
 /// Users by name.
 #[derive(Debug, Clone, Default)]
-pub struct Users(BTreeMap<String, User>);
+pub struct Users(OrderedMap<String, User>);
 
 /// The changes that make a cluster's users the wanted ones, and the connection that makes them.
 pub struct Plan {
@@ -111,7 +110,7 @@ impl Users {
     }
 
     /// The users by name.
-    pub fn into_map(self) -> BTreeMap<String, User> {
+    pub fn into_map(self) -> OrderedMap<String, User> {
         self.0
     }
 

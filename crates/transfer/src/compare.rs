@@ -14,13 +14,13 @@ mod scan;
 mod side;
 mod value;
 
-use std::collections::BTreeSet;
 use std::num::{NonZeroU32, NonZeroU64};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_client::{Url, duration};
+use ringfort_ordered::OrderedSet;
 use ringfort_toolkit::access::find::{self, Target};
 use ringfort_toolkit::terminal::progress::{self, Progress, Stdout};
 use ringfort_wire::ClusterMap;
@@ -107,7 +107,7 @@ fn compare(args: &mut Args) -> anyhow::Result<ExitCode> {
         progress.warn(&format!("{name} belongs to this very cluster"));
     }
     let databases = match source.only_database {
-        Some(only) => pairs([only].into(), &BTreeSet::new(), &args.databases),
+        Some(only) => pairs([only].into(), &OrderedSet::new(), &args.databases),
         None => {
             let (mut theirs, ours) = (other.databases()?, cluster.databases()?);
             theirs.extend(args.databases.iter().map(|mapping| mapping.from));
@@ -170,10 +170,10 @@ pub(crate) fn side_of<'a>(source: &'a Source, name: &str) -> anyhow::Result<Side
 }
 
 /// Pairs each of `theirs` with the cluster's databases for it, and adds those of `ours` that no mapping concerns.
-fn pairs(mut theirs: BTreeSet<u64>, ours: &BTreeSet<u64>, mappings: &[Mapping]) -> Vec<Databases> {
+fn pairs(mut theirs: OrderedSet<u64>, ours: &OrderedSet<u64>, mappings: &[Mapping]) -> Vec<Databases> {
     theirs.extend(ours.iter().filter(|database| mappings.iter().all(|it| u64::from(it.to) != **database)));
     let pairs_of = |other: u64| {
-        let mut targets: BTreeSet<u64> =
+        let mut targets: OrderedSet<u64> =
             mappings.iter().filter(|it| it.from == other).map(|it| it.to.into()).collect();
         targets.extend(targets.is_empty().then_some(other));
         targets.into_iter().map(move |cluster| Databases { other, cluster })

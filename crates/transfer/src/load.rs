@@ -32,7 +32,6 @@ mod size;
 mod survey;
 mod writer;
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Seek as _;
 use std::path::Path;
@@ -40,6 +39,7 @@ use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::Value;
 use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId, unsharded_slot};
 use ringfort_store::DATABASES;
@@ -156,7 +156,7 @@ pub(crate) struct Loader<'a> {
     target: &'a Target,
     leaders: Arc<Leaders>,
     /// The databases that `--replace` may empty.
-    announced: OnceLock<BTreeSet<u8>>,
+    announced: OnceLock<OrderedSet<u8>>,
 }
 
 /// The keys that some databases had before the load.
@@ -171,7 +171,7 @@ impl Existing {
     fn count(
         connections: &mut Connections,
         partitions: PartitionCount,
-        databases: &BTreeSet<u8>,
+        databases: &OrderedSet<u8>,
     ) -> anyhow::Result<Self> {
         let mut counts = Vec::new();
         for partition in partitions.iter() {
@@ -196,7 +196,7 @@ impl Existing {
         self.counts.iter().map(|(.., keys)| keys).sum()
     }
 
-    fn databases(&self) -> BTreeSet<u8> {
+    fn databases(&self) -> OrderedSet<u8> {
         self.counts.iter().map(|(database, ..)| *database).collect()
     }
 }
@@ -447,7 +447,7 @@ impl<'a> Loader<'a> {
     ///
     /// # Errors
     /// There are some, and neither `--replace` nor `--merge` is given.
-    pub(crate) fn check_keys(&self, databases: &BTreeSet<u8>) -> anyhow::Result<Existing> {
+    pub(crate) fn check_keys(&self, databases: &OrderedSet<u8>) -> anyhow::Result<Existing> {
         let existing = Connections::new(self.leaders.clone())
             .across_splits(|connections, partitions| Existing::count(connections, partitions, databases))?;
         let keys = existing.keys();

@@ -4,7 +4,7 @@
 //! are appended to the last segment, and space is freed by removing the first. A [`Reader`] shares only an [`Extent`] with
 //! the [`Queue`], so a writer never waits while old bytes come from the disk.
 
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 use std::io;
 
 /// Where the segments are, and the format of their records. All methods fail if the disk does.
@@ -30,7 +30,7 @@ pub trait Storage {
 pub struct Queue<S: Storage> {
     storage: S,
     /// The size of each segment's file, by its first offset.
-    sizes: BTreeMap<u64, u64>,
+    sizes: OrderedMap<u64, u64>,
     /// The last segment, if it takes further records.
     file: Option<S::File>,
     end: u64,
@@ -55,12 +55,12 @@ pub struct Reader<S: Storage> {
 
 impl<S: Storage> Queue<S> {
     /// Continues the segments with these [sizes](Self::sizes) at the offset `end`: in `file`, or else in a new segment.
-    pub(crate) fn new(storage: S, sizes: BTreeMap<u64, u64>, file: Option<S::File>, end: u64) -> Self {
+    pub(crate) fn new(storage: S, sizes: OrderedMap<u64, u64>, file: Option<S::File>, end: u64) -> Self {
         Self { storage, sizes, file, end }
     }
 
     /// The size of each segment's file, by its first offset.
-    pub(crate) fn sizes(&self) -> &BTreeMap<u64, u64> {
+    pub(crate) fn sizes(&self) -> &OrderedMap<u64, u64> {
         &self.sizes
     }
 

@@ -3,8 +3,8 @@
 //! The partition's number also names the [count of partitions](crate::map::split::with_splits) to which it belongs.
 
 use crate::ClusterMap;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::PartitionId;
-use std::collections::BTreeMap;
 
 /// Most bytes that one [`Request::Read`] returns. A worker sends that much in about 0.1 ms.
 pub const PIECE_BYTES_MAX: usize = 128 << 10;
@@ -89,7 +89,7 @@ impl Request {
 }
 
 /// Whether a change of the settings only reports the time of a backup or of a restore.
-pub fn is_report(pairs: &BTreeMap<String, String>) -> bool {
+pub fn is_report(pairs: &OrderedMap<String, String>) -> bool {
     let time = pairs.get(LAST_BACKUP).or_else(|| pairs.get(LAST_RESTORE));
     pairs.len() == 1 && time.is_some_and(|time| time.parse::<u64>().is_ok())
 }

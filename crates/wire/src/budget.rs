@@ -11,9 +11,9 @@
 use crate::ClusterMap;
 use crate::map::MapGroup;
 use crate::settings::MAXMEMORY;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_ring::room::Rooms;
-use std::collections::BTreeMap;
 
 /// The largest budget. It lets budgets and sizes be added and subtracted as `i64`.
 const BYTES_MAX: u64 = 1 << 60;
@@ -48,7 +48,7 @@ pub fn ceilings(map: &ClusterMap) -> Rooms {
     ceilings_of(map, &partitions_by_node(map))
 }
 
-fn ceilings_of(map: &ClusterMap, held: &BTreeMap<&NodeId, Vec<usize>>) -> Rooms {
+fn ceilings_of(map: &ClusterMap, held: &OrderedMap<&NodeId, Vec<usize>>) -> Rooms {
     let mut rooms = if share_bytes(map) == 0 { Rooms::new() } else { map.rooms() };
     for node in map.nodes.iter().filter(|node| node.memory == 0 && !map.sizing().is_maxmemory_auto) {
         let shares = equal_shares(map, held.get(&node.id).map_or(0, Vec::len));
@@ -63,7 +63,7 @@ pub fn of_node(map: &ClusterMap, node: &NodeId, sizes: &PartitionSizes) -> u64 {
 }
 
 /// The budget of each member that has one.
-pub fn of_members(map: &ClusterMap, sizes: &PartitionSizes) -> BTreeMap<NodeId, u64> {
+pub fn of_members(map: &ClusterMap, sizes: &PartitionSizes) -> OrderedMap<NodeId, u64> {
     let limit = u128::from(equal_shares(map, map.groups.len()));
     let size = |partition: &usize| sizes.get(*partition).copied().flatten().map(u128::from);
     let total: u128 = (0..map.groups.len()).filter_map(|partition| size(&partition)).sum();
@@ -85,20 +85,20 @@ pub fn of_members(map: &ClusterMap, sizes: &PartitionSizes) -> BTreeMap<NodeId, 
 }
 
 /// The budgets that the nodes have when the cluster is full and its data is even.
-pub fn even(map: &ClusterMap) -> BTreeMap<NodeId, u64> {
+pub fn even(map: &ClusterMap) -> OrderedMap<NodeId, u64> {
     capped(map, |held| equal_shares(map, held.len()))
 }
 
 /// The [resident memory](ClusterMap::memory_of) that each node with partitions may use. Empty unless that is known of all.
-pub fn memories(map: &ClusterMap) -> BTreeMap<NodeId, u64> {
+pub fn memories(map: &ClusterMap) -> OrderedMap<NodeId, u64> {
     let memory = |node: &NodeId| Some((node.clone(), map.memory_of(node)?.clamp(1, BYTES_MAX)));
     partitions_by_node(map).into_keys().map(memory).collect::<Option<_>>().unwrap_or_default()
 }
 
 /// Gives each node the `budget` for its partitions, up to its ceiling.
-fn capped(map: &ClusterMap, budget: impl Fn(&[usize]) -> u64) -> BTreeMap<NodeId, u64> {
+fn capped(map: &ClusterMap, budget: impl Fn(&[usize]) -> u64) -> OrderedMap<NodeId, u64> {
     if share_bytes(map) == 0 {
-        return BTreeMap::new();
+        return OrderedMap::new();
     }
     let held = partitions_by_node(map);
     let ceilings = ceilings_of(map, &held);
@@ -110,8 +110,8 @@ fn capped(map: &ClusterMap, budget: impl Fn(&[usize]) -> u64) -> BTreeMap<NodeId
 ///
 /// While the members change, those are all that it held before the change or will hold after it. Otherwise a large
 /// partition that arrives first, or leaves last, would be evicted down to what its neighbours leave.
-fn partitions_by_node(map: &ClusterMap) -> BTreeMap<&NodeId, Vec<usize>> {
-    let mut held: BTreeMap<&NodeId, Vec<usize>> = BTreeMap::new();
+fn partitions_by_node(map: &ClusterMap) -> OrderedMap<&NodeId, Vec<usize>> {
+    let mut held: OrderedMap<&NodeId, Vec<usize>> = OrderedMap::new();
     for (partition, group) in map.groups.iter().enumerate() {
         for node in holders(group) {
             let partitions = held.entry(node).or_default();

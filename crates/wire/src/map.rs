@@ -29,10 +29,10 @@ pub use worker_ports::WorkerPorts;
 use crate::GroupId;
 use crate::following::{self, Following};
 use cluster_state::ClusterState;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::{Rules, level};
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount, PartitionId, Placement, ReplicaSet};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The prefix of a serialised map above the first feature level. Version 0.1.0 does not check levels. This prefix makes
 /// its parser fail and print the text, before it can read log entries that it cannot execute.
@@ -66,14 +66,14 @@ pub struct ClusterMap {
     pub feature_level: u16,
     /// The settings changed by CONFIG SET, under their Redis names. A missing one has its default. May contain a
     /// password, so it must not be shown to clients.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub settings: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "OrderedMap::is_empty")]
+    pub settings: OrderedMap<String, String>,
     /// How replicas are moved.
     #[serde(default)]
     pub moving: Moving,
     /// Ids of the nodes that have left the cluster. They can never rejoin.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub former_nodes: BTreeSet<NodeId>,
+    #[serde(default, skip_serializing_if = "OrderedSet::is_empty")]
+    pub former_nodes: OrderedSet<NodeId>,
     /// The epoch of the last requested change to members, weights, targets or durability. A plan names it, so that a
     /// stale plan is refused.
     #[serde(default)]
@@ -392,7 +392,7 @@ impl ClusterMap {
         if !self.has_sound_splits() {
             return Err(MapError::Splits);
         }
-        let members: BTreeSet<&NodeId> = self.nodes.iter().map(|node| &node.id).collect();
+        let members: OrderedSet<&NodeId> = self.nodes.iter().map(|node| &node.id).collect();
         for (id, group) in self.all_groups() {
             let placed =
                 group.target.iter().chain(&group.before).flat_map(|replica_set| &replica_set.replicas);
@@ -522,7 +522,7 @@ impl MapGroup {
     }
 
     /// The nodes of all replicas that may take part. This includes leaving ones, because one of them may still lead.
-    pub fn nodes(&self) -> BTreeSet<&NodeId> {
+    pub fn nodes(&self) -> OrderedSet<&NodeId> {
         self.peers().map(|replica| &replica.node).collect()
     }
 

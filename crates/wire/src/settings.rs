@@ -15,7 +15,7 @@ pub use events::EventLetters;
 pub use options::{Meaning, TCP_KEEPALIVE, is_secret, meaning, nearest_value};
 pub use output_limit::OutputLimit;
 pub use report::{SettingsReport, is_read_by_replicas};
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 pub use table::ALL;
 
 /// Limit of the distinct data of the cluster, bytes; 0 = none.
@@ -220,7 +220,7 @@ impl ClusterMap {
 ///
 /// # Errors
 /// The text of the error reply. No setting may be changed then.
-pub fn parse_pairs(args: &[&[u8]]) -> Result<BTreeMap<String, String>, String> {
+pub fn parse_pairs(args: &[&[u8]]) -> Result<OrderedMap<String, String>, String> {
     parse_changes(args, |setting| setting.default.to_owned())
 }
 
@@ -234,7 +234,7 @@ pub fn parse_pairs(args: &[&[u8]]) -> Result<BTreeMap<String, String>, String> {
 pub fn parse_changes(
     args: &[&[u8]],
     shown: impl Fn(&Setting) -> String,
-) -> Result<BTreeMap<String, String>, String> {
+) -> Result<OrderedMap<String, String>, String> {
     let (pairs, rest) = args.as_chunks::<2>();
     if !rest.is_empty() {
         return Err("ERR syntax error".to_owned());
@@ -260,7 +260,7 @@ pub fn parse_changes(
         }
         found.push((setting, value));
     }
-    let mut values = BTreeMap::new();
+    let mut values = OrderedMap::new();
     for (setting, value) in found.into_iter().filter(|(s, _)| s.fixed.is_none()) {
         let value = setting.parse(value).map_err(|why| failed(setting.name.as_bytes(), &why))?;
         // A value that names only fixed classes must leave the limits of subscribers as they are.
@@ -330,11 +330,11 @@ fn percentiles(name: &str, text: &str) -> Result<String, String> {
 mod tests {
     use super::*;
 
-    fn set(line: &str) -> Result<BTreeMap<String, String>, String> {
+    fn set(line: &str) -> Result<OrderedMap<String, String>, String> {
         parse_pairs(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
     }
 
-    fn pairs(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+    fn pairs(pairs: &[(&str, &str)]) -> OrderedMap<String, String> {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
     }
 
@@ -449,7 +449,7 @@ mod tests {
 
     #[test]
     fn a_fixed_setting_may_be_set_to_what_it_is() {
-        assert_eq!(set("save ").unwrap(), BTreeMap::new());
+        assert_eq!(set("save ").unwrap(), OrderedMap::new());
         assert_eq!(
             set("appendonly NO proto-max-bulk-len 32mb timeout 0").unwrap(),
             pairs(&[("timeout", "0")])

@@ -237,7 +237,7 @@ impl List {
 
     fn check_order(&mut self, order: &[u16]) -> Option<String> {
         let mut latest_invoked = 0;
-        let mut last_of_client = std::collections::BTreeMap::new();
+        let mut last_of_client = ringfort_ordered::OrderedMap::new();
         for (position, &n) in order.iter().enumerate() {
             let token = &self.tokens[usize::from(n)];
             let last = last_of_client.entry(token.client).or_insert(n);

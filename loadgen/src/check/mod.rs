@@ -74,10 +74,10 @@ mod simulated;
 mod tests;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use ringfort_ordered::OrderedMap;
 use serde::Serialize;
 use tokio::task::JoinHandle;
 
@@ -246,7 +246,7 @@ pub struct Report {
     /// Whether the run ended early, after 50 million writes, so that its history fits into memory.
     pub is_cut_short: bool,
     /// How often each error occurred, for the first 32 distinct texts.
-    pub errors: BTreeMap<String, u64>,
+    pub errors: OrderedMap<String, u64>,
     /// Descriptions of the first violations.
     pub violations: Vec<String>,
     /// Types that were skipped because the server does not support their commands:

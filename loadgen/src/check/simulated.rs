@@ -1,8 +1,9 @@
 //! Tests the checker on thousands of random, concurrent histories from a simulated server. It must accept every correct
 //! history, despite pipelining, rejections, disconnects and late execution, and must detect injected bugs.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::write_command;
 
 use super::history::{History, Kind, ObjectId, Operation, Outcome, Phase, Sender, Violations};
@@ -17,7 +18,7 @@ const SEEDS: u64 = 1_000;
 /// A string value in the simulated server; `None` if the key is missing.
 type Value = Option<String>;
 /// A hash, leaderboard or set in the simulated server. Set members have empty values.
-type Elements = BTreeMap<String, String>;
+type Elements = OrderedMap<String, String>;
 
 #[derive(Debug)]
 enum Answer {

@@ -1,10 +1,10 @@
 //! The end of a check: reads every key a final time, and then deletes the keys.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ringfort_ordered::OrderedMap;
 use tokio::time::{Instant, sleep};
 
 use ringfort_client::routes::Pool;
@@ -150,9 +150,9 @@ impl Reader {
         }
     }
 
-    fn by_address(&self, objects: &[ObjectId]) -> BTreeMap<String, Vec<ObjectId>> {
+    fn by_address(&self, objects: &[ObjectId]) -> OrderedMap<String, Vec<ObjectId>> {
         let shared = self.shared.borrow();
-        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        let mut groups = OrderedMap::<_, Vec<_>>::new();
         for &object in objects {
             groups.entry(shared.address(object, self.target)).or_default().push(object);
         }

@@ -1,12 +1,12 @@
 //! Chooses keys: the key distributions, and the number of records, which grows with inserts.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use ringfort_ordered::OrderedSet;
 
 use crate::rng::{Rng, mix};
 
@@ -87,7 +87,7 @@ pub(super) struct Records {
     /// All records with lower numbers exist.
     end: AtomicU64,
     /// Completed inserts that are ahead of one still in flight.
-    ahead: Mutex<BTreeSet<u64>>,
+    ahead: Mutex<OrderedSet<u64>>,
 }
 
 impl Records {

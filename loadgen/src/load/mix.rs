@@ -1,9 +1,9 @@
 //! A mix: built-in commands and the user's own, each with a weight.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
+use ringfort_ordered::OrderedSet;
 use serde::Serialize;
 
 use super::LoadError;
@@ -90,7 +90,7 @@ impl Mix {
     }
 
     /// The types that the built-in commands look for, as `fill --type` names them.
-    pub(crate) fn types_needed(&self) -> BTreeSet<&'static str> {
+    pub(crate) fn types_needed(&self) -> OrderedSet<&'static str> {
         self.used().filter_map(|entry| find(&entry.command)?.needs).collect()
     }
 

@@ -1,10 +1,10 @@
 //! The nemesis's view of the cluster: discovers its processes, checks their health, and compares their replicas.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::reply::Value;
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -95,7 +95,7 @@ impl DigestReply {
     /// Checks that there is a digest for every replica in the node's `status`. A node leaves out a replica whose digest
     /// is unfinished or was interrupted by a write, and a missing digest must not pass for an equal one.
     fn check_complete(&self, status: &NodeReply) -> anyhow::Result<()> {
-        let reported: BTreeSet<_> = self.groups.iter().map(|digest| digest.partition).collect();
+        let reported: OrderedSet<_> = self.groups.iter().map(|digest| digest.partition).collect();
         match status.groups.iter().find(|group| !reported.contains(&group.partition)) {
             Some(group) => anyhow::bail!("has no digest of {} yet", group_name(group.partition)),
             None if reported.is_empty() => anyhow::bail!("has no digests yet"),
@@ -191,7 +191,7 @@ impl Cluster {
     /// progress only at intervals.
     pub(super) async fn check_health(
         &self,
-        seen: &mut BTreeSet<(Option<u16>, String)>,
+        seen: &mut OrderedSet<(Option<u16>, String)>,
     ) -> anyhow::Result<()> {
         if let Some(proxy) = &self.proxy {
             call(proxy, &["PING"]).await.context("the proxy")?;
@@ -202,7 +202,7 @@ impl Cluster {
 
     /// Polls every node once. Returns a description of a replica that has not been seen in sync yet, if there is one.
     /// `Err` means that a node is down or the number of leaders is wrong.
-    async fn poll(&self, seen: &mut BTreeSet<(Option<u16>, String)>) -> anyhow::Result<Option<String>> {
+    async fn poll(&self, seen: &mut OrderedSet<(Option<u16>, String)>) -> anyhow::Result<Option<String>> {
         let mut leaders = 0;
         let mut missing = None;
         for node in &self.nodes {
@@ -250,7 +250,7 @@ impl Cluster {
     /// Compares the digests of all replicas, and describes the partitions whose digests differ at the same log index.
     /// `Err` says why they cannot be compared yet, for example because a replica is behind or has not reported.
     pub(super) async fn compare_digests(&self) -> anyhow::Result<Vec<String>> {
-        let mut seen: BTreeMap<Option<u16>, (u64, String, String)> = BTreeMap::new();
+        let mut seen: OrderedMap<Option<u16>, (u64, String, String)> = OrderedMap::new();
         let mut differ = Vec::new();
         for node in &self.nodes {
             let reply: DigestReply = node.ask("DIGEST").await?;

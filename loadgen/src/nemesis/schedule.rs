@@ -300,7 +300,7 @@ mod tests {
     #[test]
     fn faults_are_of_the_wanted_kinds_and_spare_a_majority() {
         let kinds = [Kind::Kill, Kind::Pause, Kind::Partition, Kind::DiskFull, Kind::DiskSlow, Kind::Stop];
-        let mut texts = std::collections::BTreeSet::new();
+        let mut texts = ringfort_ordered::OrderedSet::new();
         for fault in series(1, &kinds) {
             assert!(fault.length <= Duration::from_secs(4), "{fault:?}");
             texts.insert(fault.text.split(" for ").next().unwrap_or_default().to_owned());
@@ -332,7 +332,7 @@ mod tests {
         for kinds in [&[][..], &[Kind::Stop]] {
             let all = [kinds, &[Kind::KillProxy, Kind::PauseProxy]].concat();
             let mut schedule = Schedule::new(1, &all, vec!["n1".to_owned()], true, Duration::ZERO);
-            let texts: std::collections::BTreeSet<_> = (0..100).map(|_| schedule.next().text).collect();
+            let texts: ringfort_ordered::OrderedSet<_> = (0..100).map(|_| schedule.next().text).collect();
             let expected = ["kill the proxy", "pause the proxy for 0.5 s", "stop n1"];
             assert_eq!(Vec::from_iter(texts), expected[..2 + kinds.len()]);
         }
@@ -342,7 +342,7 @@ mod tests {
     fn slowdowns_come_among_the_other_faults() {
         let kinds = [Kind::Stop, Kind::KillProxy, Kind::DiskLag, Kind::Starve, Kind::PacketLoss];
         let mut schedule = Schedule::new(1, &kinds, vec!["n1".to_owned()], true, Duration::ZERO);
-        let texts: std::collections::BTreeSet<_> = (0..100).map(|_| schedule.next().text).collect();
+        let texts: ringfort_ordered::OrderedSet<_> = (0..100).map(|_| schedule.next().text).collect();
         let expected = [
             "kill the proxy",
             "n1 loses packets for 0.5 s",

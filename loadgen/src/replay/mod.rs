@@ -16,13 +16,14 @@ mod trace;
 pub(crate) use lines::Input;
 pub(crate) use trace::Trace;
 
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::collections::{HashSet, VecDeque};
 use std::io;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
 use ringfort_client::Endpoint;
 use ringfort_client::routes::Pool;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{ErrorClass, write_command};
 use serde::Serialize;
 use tokio::time::Instant;
@@ -195,7 +196,7 @@ impl<'a> Replay<'a> {
     async fn send(&mut self, batch: &[Pending]) -> Result<Vec<String>, ReplayError> {
         let address_of = |key| self.routes.of_key(key).unwrap_or(&self.endpoint.address).to_owned();
         let addresses: Vec<_> = batch.iter().map(|pending| address_of(&pending.request.key)).collect();
-        let mut commands: BTreeMap<&str, Vec<u8>> = BTreeMap::new();
+        let mut commands: OrderedMap<&str, Vec<u8>> = OrderedMap::new();
         for (pending, address) in batch.iter().zip(&addresses) {
             encode_request(&pending.request, &mut self.rng, commands.entry(address).or_default());
         }

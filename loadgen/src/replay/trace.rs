@@ -8,10 +8,10 @@
 //!
 //! The header or the first request fixes the form and the separator, so that a damaged line cannot pass for one of another form.
 
-use std::collections::BTreeMap;
 use std::io;
 
 use csv_core::{Reader, ReaderBuilder};
+use ringfort_ordered::OrderedMap;
 
 use super::columns::Columns;
 use super::lines::{Input, Lines};
@@ -58,7 +58,7 @@ pub(crate) struct Trace {
 }
 
 /// A reader for each separator. Building one takes far longer than reading a line.
-type CsvReaders = BTreeMap<u8, Reader>;
+type CsvReaders = OrderedMap<u8, Reader>;
 
 #[derive(Debug, Clone, Copy)]
 struct Layout {

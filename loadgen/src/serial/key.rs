@@ -3,7 +3,7 @@
 //! Every read must be a prefix of the longest one. Then a state of the list is identified by its length, and each
 //! operation by the lengths before and after it.
 
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 
 use super::{Anomaly, Operation, Outcome, Step, Violation};
 
@@ -12,9 +12,9 @@ pub(super) struct Key<'a> {
     history: &'a [Operation],
     name: &'a str,
     /// The steps on this key, by operation.
-    steps: BTreeMap<usize, Vec<&'a Step>>,
+    steps: OrderedMap<usize, Vec<&'a Step>>,
     /// The operation that appends each value.
-    writers: BTreeMap<u64, usize>,
+    writers: OrderedMap<u64, usize>,
     /// The reads that were answered.
     reads: Vec<Read<'a>>,
 }
@@ -46,15 +46,15 @@ pub(super) struct Order<'a> {
 }
 
 /// Groups the steps of a history by key.
-pub(super) fn index(history: &[Operation]) -> BTreeMap<&str, Key<'_>> {
-    let mut keys = BTreeMap::new();
+pub(super) fn index(history: &[Operation]) -> OrderedMap<&str, Key<'_>> {
+    let mut keys = OrderedMap::new();
     for (index, operation) in history.iter().enumerate() {
         for step in &operation.steps {
             let key = keys.entry(step.key()).or_insert_with(|| Key {
                 history,
                 name: step.key(),
-                steps: BTreeMap::new(),
-                writers: BTreeMap::new(),
+                steps: OrderedMap::new(),
+                writers: OrderedMap::new(),
                 reads: Vec::new(),
             });
             match (step, operation.completed()) {
@@ -98,7 +98,7 @@ impl<'a> Key<'a> {
     /// The first anomaly of this key.
     pub(super) fn order(&self, seen_at: &[Option<u64>]) -> Result<Order<'a>, Violation> {
         let longest = self.reads.iter().max_by_key(|read| read.values.len()).copied();
-        let positions = longest.map_or_else(|| Ok(BTreeMap::new()), |longest| self.positions(longest))?;
+        let positions = longest.map_or_else(|| Ok(OrderedMap::new()), |longest| self.positions(longest))?;
         let mut order = Order { key: self.name, placed: Vec::new(), unplaced: Vec::new(), known_length: 0 };
         for &operation in self.steps.keys() {
             let is_executed = match self.history[operation].outcome {
@@ -139,7 +139,7 @@ impl<'a> Key<'a> {
     }
 
     /// Checks the values of the longest read, and that all other reads are its prefixes. Returns each value's index.
-    fn positions(&self, longest: Read<'_>) -> Result<BTreeMap<u64, usize>, Violation> {
+    fn positions(&self, longest: Read<'_>) -> Result<OrderedMap<u64, usize>, Violation> {
         let positions = self.check_values(longest)?;
         let Some(&other) = self.reads.iter().find(|read| !longest.values.starts_with(read.values)) else {
             return Ok(positions);
@@ -151,8 +151,8 @@ impl<'a> Key<'a> {
         Err(self.violation(Anomaly::IncompatibleOrder, &text, &[other.operation, longest.operation]))
     }
 
-    fn check_values(&self, read: Read<'_>) -> Result<BTreeMap<u64, usize>, Violation> {
-        let mut positions = BTreeMap::new();
+    fn check_values(&self, read: Read<'_>) -> Result<OrderedMap<u64, usize>, Violation> {
+        let mut positions = OrderedMap::new();
         for (position, &value) in read.values.iter().enumerate() {
             let Some(&writer) = self.writers.get(&value) else {
                 let text = format!("a read shows {value}, which nobody appended");
@@ -227,7 +227,7 @@ impl<'a> Key<'a> {
         &self,
         order: &Order<'_>,
         longest: Read<'_>,
-        positions: &BTreeMap<u64, usize>,
+        positions: &OrderedMap<u64, usize>,
     ) -> Result<(), Violation> {
         for &Access { before, operation, .. } in &order.placed {
             for (position, value) in (before..).zip(self.appends(operation)) {

@@ -19,12 +19,12 @@ mod pipeline;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use graph::{Graph, Reason};
 use key::Order;
 use pipeline::Pipeline;
+use ringfort_ordered::OrderedMap;
 
 /// A list is printed with at most this many of its last values.
 const PRINTED_VALUES_MAX: usize = 6;
@@ -163,7 +163,7 @@ fn find_cycle(
 }
 
 fn add_connection_order<'a>(graph: &mut Graph<'a>, history: &[Operation], order: &'a Order<'a>) {
-    let mut last_done = BTreeMap::new();
+    let mut last_done = OrderedMap::new();
     for index in order.operations() {
         let Some(connection) = history[index].connection else { continue };
         if let Some(&earlier) = last_done.get(&connection) {

@@ -1,7 +1,7 @@
 //! What the order of a pipeline adds: its operations take effect one after the other, whatever their keys, and the writes
 //! that take effect are a prefix of those that were sent.
 
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 
 use super::graph::{Graph, Reason};
 use super::key::Key;
@@ -15,7 +15,7 @@ pub(super) struct Pipeline<'a> {
 
 /// Groups the operations of a history by pipeline.
 pub(super) fn index(history: &[Operation]) -> Vec<Pipeline<'_>> {
-    let mut pipelines = BTreeMap::<u64, Vec<usize>>::new();
+    let mut pipelines = OrderedMap::<u64, Vec<usize>>::new();
     for (index, operation) in history.iter().enumerate() {
         if let Some(pipeline) = operation.pipeline {
             pipelines.entry(pipeline).or_default().push(index);
@@ -28,7 +28,7 @@ impl Pipeline<'_> {
     /// Finds a write that took effect although an earlier one did not. `seen_at` is the result of [`super::key::seen_at`].
     pub(super) fn find_gap(
         &self,
-        keys: &BTreeMap<&str, Key<'_>>,
+        keys: &OrderedMap<&str, Key<'_>>,
         seen_at: &[Option<u64>],
     ) -> Option<Violation> {
         let executed_by = |write: usize| self.history[write].completed().or(seen_at[write]);

@@ -194,7 +194,7 @@ fn serial_executions_pass_with_or_without_final_reads() {
 
 #[test]
 fn damaged_executions_fail() {
-    let mut found = std::collections::BTreeSet::new();
+    let mut found = ringfort_ordered::OrderedSet::new();
     for seed in 0..400 {
         let mut rng = Rng::new(seed, 1);
         let mut history = serial_history(&mut rng, 60, 3);

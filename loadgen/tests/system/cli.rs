@@ -157,7 +157,7 @@ fn each_command_has_its_figures_and_the_json_its_setup() {
 #[test]
 fn compared_targets_have_their_own_logins_and_databases() {
     let recorder = || {
-        let seen = Arc::new(Mutex::new(std::collections::BTreeSet::new()));
+        let seen = Arc::new(Mutex::new(ringfort_ordered::OrderedSet::new()));
         let commands = Arc::clone(&seen);
         let address = serve_with(move |(), args| {
             commands.lock().unwrap().insert(text(args.join(&b' ')));

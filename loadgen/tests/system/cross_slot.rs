@@ -1,10 +1,10 @@
 //! Runs `check --transactions` against a mock server whose transactions take any keys, and are correct or have one bug.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ringfort_loadgen::check::{self, Options, Report, Transactions};
+use ringfort_ordered::OrderedMap;
 
 use crate::server::{Answer, Data, Fault, array, bulk, serve_with};
 
@@ -29,7 +29,7 @@ enum Flaw {
 
 type Words = Vec<Vec<u8>>;
 /// The lists and the banks, by database and key. A number is a list of one value.
-type Keys = BTreeMap<(u8, Vec<u8>), Vec<i64>>;
+type Keys = OrderedMap<(u8, Vec<u8>), Vec<i64>>;
 
 #[derive(Default)]
 struct Server {

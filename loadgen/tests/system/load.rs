@@ -1,12 +1,12 @@
 //! Tests `fill` and `run` against mock servers.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use ringfort_loadgen::load::workload::{Commands, Span, Workload};
 use ringfort_loadgen::load::ycsb::{Form, Letter, Ycsb};
 use ringfort_loadgen::load::{self, LoadError, Options, Target};
+use ringfort_ordered::OrderedSet;
 
 use crate::server::{Answer, Data, Fault, serve, serve_cluster, serve_data, serve_follower, serve_with};
 
@@ -57,7 +57,7 @@ fn fill_writes_every_key_once() {
 #[test]
 fn a_fill_chooses_the_order_by_key_and_a_run_keeps_the_default() {
     // Whether the connection of each SET had chosen that order.
-    let orders = Arc::new(Mutex::new(BTreeSet::new()));
+    let orders = Arc::new(Mutex::new(OrderedSet::new()));
     let seen = Arc::clone(&orders);
     let target = server(&serve_with(move |is_by_key: &mut bool, args| {
         if args[0] == b"SET" {

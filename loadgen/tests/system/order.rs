@@ -1,10 +1,10 @@
 //! Runs `check --order` against a mock server that is correct, or has one bug.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ringfort_loadgen::check::{self, Options, Order, Report};
+use ringfort_ordered::OrderedMap;
 
 use crate::server::{Answer, Data, Fault, array, bulk, serve, serve_with};
 
@@ -33,7 +33,7 @@ type Words = Vec<Vec<u8>>;
 #[derive(Default)]
 struct Server {
     /// The lists, by database and key. A string is a list of one value.
-    keys: BTreeMap<(u8, Vec<u8>), Words>,
+    keys: OrderedMap<(u8, Vec<u8>), Words>,
     others: Data,
     writes: u64,
 }

@@ -1,11 +1,11 @@
 //! Tests `replay` and `--write-on-miss` against mock servers.
 
-use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
 use ringfort_loadgen::rng::Rng;
+use ringfort_ordered::OrderedSet;
 use ringfort_testing::TempFolder;
 
 use crate::server::{Answer, Data, Fault, serve, serve_cluster, serve_data, serve_follower, serve_with};
@@ -27,7 +27,7 @@ fn replay(target: &str, flags: &[&str], trace: &str, code: i32, expected: &str) 
 #[test]
 fn the_misses_do_not_depend_on_batches_or_nodes() {
     let mut rng = Rng::new(1, 0);
-    let mut cached = BTreeSet::new();
+    let mut cached = OrderedSet::new();
     let mut trace = String::new();
     let (mut hits, mut misses) = (0, 0);
     for _ in 0..1000 {

@@ -1,8 +1,9 @@
 //! A minimal mock Redis server that is correct, or has one selectable bug.
 
 use ringfort_loadgen::linear::{self, Op};
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::slot::{SLOTS, slot_of};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io::{BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
@@ -68,15 +69,15 @@ const ORDERED_ONE_OF: u64 = 5;
 
 #[derive(Debug, Default)]
 pub(crate) struct Data {
-    pub(crate) values: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub(crate) values: OrderedMap<Vec<u8>, Vec<u8>>,
     /// Hashes, and sets as hashes with empty values. Each HSET also appends a byte to the key in `values`, as a
     /// counter.
-    elements: BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, Vec<u8>>>,
-    lists: BTreeMap<Vec<u8>, VecDeque<Vec<u8>>>,
+    elements: OrderedMap<Vec<u8>, OrderedMap<Vec<u8>, Vec<u8>>>,
+    lists: OrderedMap<Vec<u8>, VecDeque<Vec<u8>>>,
     /// Sorted sets.
-    scores: BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, u64>>,
+    scores: OrderedMap<Vec<u8>, OrderedMap<Vec<u8>, u64>>,
     /// Each key's value before its last write.
-    before: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    before: OrderedMap<Vec<u8>, Option<Vec<u8>>>,
     /// Number of writes so far. With [`Fault::StaleReads`], GETs count too.
     pub(crate) count: u64,
 }
@@ -389,7 +390,7 @@ impl Data {
 }
 
 /// Executes a write on a hash or set, and returns its integer reply.
-fn write(elements: &mut BTreeMap<Vec<u8>, Vec<u8>>, args: &[Vec<u8>]) -> i64 {
+fn write(elements: &mut OrderedMap<Vec<u8>, Vec<u8>>, args: &[Vec<u8>]) -> i64 {
     let mut add =
         |name: &Vec<u8>, value: &[u8]| i64::from(elements.insert(name.clone(), value.to_vec()).is_none());
     match args[0].as_slice() {
@@ -423,7 +424,7 @@ fn execute_on_list(list: &mut VecDeque<Vec<u8>>, args: &[Vec<u8>], fault: Fault)
     longer
 }
 
-fn execute_on_scores(scores: &mut BTreeMap<Vec<u8>, u64>, args: &[Vec<u8>], fault: Fault) -> Vec<u8> {
+fn execute_on_scores(scores: &mut OrderedMap<Vec<u8>, u64>, args: &[Vec<u8>], fault: Fault) -> Vec<u8> {
     match args[0].as_slice() {
         b"ZADD" if fault == Fault::LosesZadd => integer(usize::from(!scores.contains_key(&args[3]))),
         b"ZADD" => {

@@ -1,11 +1,11 @@
 //! Runs `check --transactions` against a mock server whose transactions take keys of one slot, and are correct or have
 //! one bug.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ringfort_loadgen::check::{self, Options, Report, Transactions};
+use ringfort_ordered::OrderedMap;
 
 use crate::server::{Answer, Data, Fault, array, bulk, serve_with};
 
@@ -33,7 +33,7 @@ enum Flaw {
 }
 
 type Words = Vec<Vec<u8>>;
-type Numbers = BTreeMap<Vec<u8>, i64>;
+type Numbers = OrderedMap<Vec<u8>, i64>;
 
 #[derive(Default)]
 struct Server {

@@ -14,13 +14,14 @@ use super::split::Rerouter;
 use super::{Client, Gathering, Proxy};
 use crate::limits::Limits;
 use crate::upstream::{Origin, WithdrawnRead};
+use ringfort_ordered::OrderedMap;
 use ringfort_session::clients::{ClientMemory, PermitUse, ReplyPermit, WorkerClients};
 use ringfort_session::link::LinkId;
 use ringfort_session::slab::Slab;
 use ringfort_session::{Answer, ReplyRoom as _, Ticket};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::request::ReplyPart;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// Size up to which a reply starts no deferral, bytes. It takes little more memory than its request has.
 const UNCHECKED_BYTES: usize = 1 << 10;
@@ -30,7 +31,7 @@ const CLIENT_LANES: usize = 16;
 /// The deferred reads of all clients of a worker.
 #[derive(Debug)]
 pub(super) struct DeferredReads {
-    by_client: BTreeMap<u64, ClientReads>,
+    by_client: OrderedMap<u64, ClientReads>,
     /// The keys of `by_client`, in the order in which they get permits.
     queue: VecDeque<u64>,
     /// Whether a read was deferred since the lanes were last searched for reads that need not be sent.
@@ -41,7 +42,7 @@ pub(super) struct DeferredReads {
 
 #[derive(Debug, Default)]
 struct ClientReads {
-    reads: BTreeMap<Ticket, Vec<WithdrawnRead>>,
+    reads: OrderedMap<Ticket, Vec<WithdrawnRead>>,
     /// The command that has been sent again, until it is answered.
     resent: Option<(Ticket, ReplyPermit)>,
 }
@@ -66,7 +67,13 @@ impl Client {
 impl DeferredReads {
     pub(super) fn new(shared: WorkerClients) -> Self {
         let client_bytes_max = Limits::default().lane_bytes * CLIENT_LANES;
-        Self { by_client: BTreeMap::new(), queue: VecDeque::new(), has_new: false, client_bytes_max, shared }
+        Self {
+            by_client: OrderedMap::new(),
+            queue: VecDeque::new(),
+            has_new: false,
+            client_bytes_max,
+            shared,
+        }
     }
 
     pub(super) fn set_limits(&mut self, limits: &Limits) {

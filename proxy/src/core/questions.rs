@@ -4,11 +4,11 @@
 use super::Proxy;
 use crate::gather::{Gather, Join};
 use crate::transaction::{Question, StepOrigin};
+use ringfort_ordered::map::Entry;
 use ringfort_resp::{Command, Protocol};
 use ringfort_ring::PartitionId;
 use ringfort_session::encode_command;
 use ringfort_session::hub::PendingInfo;
-use std::collections::btree_map::Entry;
 
 /// A script's INFO that waits for the key counts of the partitions.
 #[derive(Debug)]

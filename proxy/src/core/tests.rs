@@ -17,6 +17,8 @@ mod splits;
 use super::*;
 use crate::lane::LANE_REQUESTS_MAX;
 use crate::testing;
+use ringfort_ordered::map::Entry;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::{Command, ReplyWriter, reply};
 use ringfort_ring::PartitionId;
 use ringfort_session::clients::{Address, Clients};
@@ -29,8 +31,7 @@ use ringfort_wire::map::split::{splits_of, without_splits};
 use ringfort_wire::request::{CREDIT_BYTES, CREDIT_REQUESTS, CommandBody, SESSION_WINDOW};
 use ringfort_wire::transaction::Commands;
 use ringfort_wire::{FrameKind, Reply, Request, RequestKind, Status, Version, frame};
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 const DEADLINE_US: u64 = 5_000_000;
 const PARTITIONS: u16 = 16;
@@ -65,7 +66,7 @@ struct Chaos {
 #[derive(Default)]
 struct Session {
     last: u64,
-    replies: BTreeMap<u64, Vec<u8>>,
+    replies: OrderedMap<u64, Vec<u8>>,
 }
 
 #[derive(Default)]
@@ -79,9 +80,9 @@ struct Group {
     is_hidden: bool,
     /// The commit time of the newest write, which keeps commits in order.
     commit_us: u64,
-    sessions: BTreeMap<u64, Session>,
+    sessions: OrderedMap<u64, Session>,
     next_session: u64,
-    data: BTreeMap<Vec<u8>, Vec<u8>>,
+    data: OrderedMap<Vec<u8>, Vec<u8>>,
 }
 
 #[derive(Default)]
@@ -150,13 +151,13 @@ struct Sim {
     groups: Vec<Group>,
     /// The groups before each split.
     parents: Vec<Vec<Group>>,
-    links: BTreeMap<LinkId, LinkModel>,
-    events: BTreeMap<(u64, u64), Event>,
+    links: OrderedMap<LinkId, LinkModel>,
+    events: OrderedMap<(u64, u64), Event>,
     next_event: u64,
     clients: Vec<ClientModel>,
     next_token: u64,
     /// How often each token was executed, and the reply it was given.
-    executed: BTreeMap<String, (u32, Vec<u8>)>,
+    executed: OrderedMap<String, (u32, Vec<u8>)>,
     /// The key and token of each executed APPEND, in the order of execution.
     appends: Vec<(String, String)>,
     slowest_us: u64,
@@ -184,12 +185,12 @@ impl Sim {
             map: testing::map(3, PARTITIONS),
             groups,
             parents: Vec::new(),
-            links: BTreeMap::new(),
-            events: BTreeMap::new(),
+            links: OrderedMap::new(),
+            events: OrderedMap::new(),
             next_event: 0,
             clients: Vec::new(),
             next_token: 0,
-            executed: BTreeMap::new(),
+            executed: OrderedMap::new(),
             appends: Vec::new(),
             slowest_us: 0,
         };
@@ -640,12 +641,12 @@ impl Sim {
 
     /// Checks the clients' histories: each write ran at most once and as its reply says, and reads kept their order.
     fn check(&self) {
-        let mut acknowledged = BTreeSet::new();
+        let mut acknowledged = OrderedSet::new();
         for client in &self.clients {
             // Tokens whose append was acknowledged to this client before, by key.
-            let mut own: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+            let mut own: OrderedMap<&str, Vec<&str>> = OrderedMap::new();
             // Tokens that this client appends later.
-            let mut later: BTreeSet<&str> = BTreeSet::new();
+            let mut later: OrderedSet<&str> = OrderedSet::new();
             later.extend(client.history.iter().filter_map(|(asked, _)| match asked {
                 Asked::Append { token, .. } => Some(&token[..]),
                 _ => None,
@@ -702,7 +703,7 @@ fn is_failed_read(text: &str) -> bool {
     text.starts_with("-CLUSTERDOWN") || text.starts_with("-TRYAGAIN") && text.contains("in time")
 }
 
-fn check_value(key: &str, text: &str, own: Option<&Vec<&str>>, later: &BTreeSet<&str>) {
+fn check_value(key: &str, text: &str, own: Option<&Vec<&str>>, later: &OrderedSet<&str>) {
     if is_failed_read(text) {
         return;
     }
@@ -753,7 +754,7 @@ fn unlink_and_touch_are_split_and_summed_and_flushdb_goes_everywhere() {
     let mut quiet = Quiet::new(1);
     let keys: Vec<String> = (0..12).map(|n| format!("k{n}")).collect();
     let partitions = quiet.0.proxy.map().unwrap().partitions;
-    let used: BTreeSet<_> = keys.iter().map(|key| partitions.of(slot_of(key.as_bytes())).0).collect();
+    let used: OrderedSet<_> = keys.iter().map(|key| partitions.of(slot_of(key.as_bytes())).0).collect();
     assert!(2 <= used.len(), "the keys lie in several partitions");
     let all = keys.join(" ");
     let fill: String = keys.iter().map(|key| format!("APPEND {key} x\r\n")).collect();

@@ -5,20 +5,20 @@
 //! copy in each new round. No copy is executed, because the seq is used up.
 
 use super::{Call, Lane, WriteNumber, WriteState};
-use std::collections::{BTreeMap, BTreeSet};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 
 /// The detached writes of a lane's present session. The partition's queues bound their number and their bytes.
 #[derive(Debug)]
 pub(super) struct Detached<O> {
     /// By seq.
-    pub(super) writes: BTreeMap<u64, (WriteNumber, Call<O>)>,
+    pub(super) writes: OrderedMap<u64, (WriteNumber, Call<O>)>,
     /// The seqs of those that have no copy in flight in this round.
-    unsent: BTreeSet<u64>,
+    unsent: OrderedSet<u64>,
 }
 
 impl<O> Default for Detached<O> {
     fn default() -> Self {
-        Self { writes: BTreeMap::new(), unsent: BTreeSet::new() }
+        Self { writes: OrderedMap::new(), unsent: OrderedSet::new() }
     }
 }
 

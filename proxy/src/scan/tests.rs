@@ -2,13 +2,13 @@
 
 use super::*;
 use crate::testing;
+use ringfort_ordered::OrderedSet;
 use ringfort_testing::Rng;
 use ringfort_wire::request::CommandBody;
-use std::collections::BTreeSet;
 
 #[derive(Default)]
 struct Model {
-    keys: BTreeSet<u64>,
+    keys: OrderedSet<u64>,
     /// A partition that answers every read with an error.
     failed: Option<u16>,
     /// Whether keys are added to each partition between its DBSIZE and its SCAN.

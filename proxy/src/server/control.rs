@@ -5,12 +5,12 @@ use super::link::hello;
 use super::{Shared, clock, first_map};
 use core::time::Duration;
 use ringfort_net::{gate, link, peer};
+use ringfort_ordered::OrderedMap;
 use ringfort_resolver::resolver;
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Channel, HelloAck};
 use ringfort_wire::map::succession::{replaces, succeeds};
 use ringfort_wire::{ClusterMap, FrameKind, frame};
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -38,7 +38,7 @@ pub(super) type Maps = watch::Sender<Option<Arc<ClusterMap>>>;
 
 /// The last failure that was logged for each address, so that repeats are logged only at debug level.
 #[derive(Default)]
-pub(super) struct FailureLog(BTreeMap<String, String>);
+pub(super) struct FailureLog(OrderedMap<String, String>);
 
 impl FailureLog {
     pub(super) fn report(&mut self, shared: &Shared, address: &str, error: &io::Error) {

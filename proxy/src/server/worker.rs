@@ -11,12 +11,12 @@ use ringfort_net::meta_request;
 use ringfort_net::pace::BulkPace;
 use ringfort_net::sockets::Sockets;
 use ringfort_net::turns::Turns;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_session::ProcessInfo;
 use ringfort_session::link::LinkId;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::{ClusterMap, MetaChange};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -36,7 +36,7 @@ pub(super) struct Worker {
     pub(super) core: Rc<RefCell<Proxy>>,
     pub(super) turns: Arc<Turns>,
     pub(super) clients: Rc<Sockets<Proxy>>,
-    pub(super) links: RefCell<BTreeMap<LinkId, NodeLink>>,
+    pub(super) links: RefCell<OrderedMap<LinkId, NodeLink>>,
     /// The node that is reached without sockets, and the link to its worker 0 once the map has that node.
     local_node: RefCell<Option<NodeId>>,
     local_link: Cell<Option<LinkId>>,
@@ -330,7 +330,7 @@ impl Worker {
         {
             self.turns.request();
         }
-        let wanted: BTreeMap<_, _> = others.into_iter().map(|wanted| (wanted.link, wanted)).collect();
+        let wanted: OrderedMap<_, _> = others.into_iter().map(|wanted| (wanted.link, wanted)).collect();
         let mut links = self.links.borrow_mut();
         links.retain(|id, link| {
             let keeps = wanted.get(id).is_some_and(|wanted| wanted.peer == link.peer);

@@ -9,13 +9,13 @@ use super::deadlines::{time_limit_ms, took_too_long};
 use super::plan::Plan;
 use super::{Coordinator, Output, StepOrigin, Transaction};
 use ringfort_lua::Sha;
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::{Command, ErrorClass, discard_cause, error_reply};
 use ringfort_ring::PartitionId;
 use ringfort_session::{ClientCommand, QueuedCommands};
 use ringfort_wire::distributed::{Announcement, ExecutionState};
 use ringfort_wire::working::Overdue;
 use ringfort_wire::{ClusterMap, settings};
-use std::collections::BTreeSet;
 
 /// How long a transaction executes before its first announcement, and the interval of the others, in µs.
 pub(super) const ANNOUNCE_US: u64 = 250_000;
@@ -30,7 +30,7 @@ const KILLED: &str = "ERR Script killed by user with SCRIPT KILL... Nothing was 
 #[derive(Debug)]
 pub(super) struct Announced {
     last: Announcement,
-    partitions: BTreeSet<PartitionId>,
+    partitions: OrderedSet<PartitionId>,
     next_us: u64,
     /// Whether a leader has answered [`Announcement::STOP`].
     is_stopped: bool,

@@ -21,13 +21,13 @@ use super::interactive::Execution;
 use super::plan::Plan;
 use super::{Environment, Output};
 use moment::AttemptMoment;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{ErrorClass, discard_cause, error_reply};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::Sequence;
 use ringfort_wire::distributed::{
     ALL_HOLDS, AttemptId, Decision, HoldName, Step, StepAnswer, TryOptions, UNSHARDED_SLOT, Writes,
 };
-use std::collections::BTreeMap;
 
 /// Most bytes of the replies of one transaction.
 pub(super) const REPLIES_BYTES_MAX: usize = 256 << 20;
@@ -143,7 +143,7 @@ pub(super) struct Attempt {
     /// The number of parts that the plan had at the start.
     planned: usize,
     /// The indexes of the other parts.
-    further: BTreeMap<PartitionId, usize>,
+    further: OrderedMap<PartitionId, usize>,
     execution: Option<Execution>,
     /// When the execution began.
     executing_since_us: Option<u64>,
@@ -191,7 +191,7 @@ impl Attempt {
             phase: Phase::Holding,
             parts: plan.partitions().map(PartProgress::new).collect(),
             planned: plan.parts.len(),
-            further: BTreeMap::new(),
+            further: OrderedMap::new(),
             execution: None,
             executing_since_us: None,
             timed_out_us: None,

@@ -2,17 +2,17 @@
 //!
 //! This only decides where others wait. A wrong or missing report changes no result.
 
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::{PartitionId, Slot, UNSHARDED_DATABASES};
 use ringfort_session::{ClientCommand, Slots};
 use ringfort_wire::distributed::HoldReport;
-use std::collections::BTreeMap;
 
 /// How long a report counts, in µs. A leader repeats it every 100 ms.
 const REPORT_US: u64 = 1_000_000;
 
 /// The last report of each partition that has such slots, by its first held slot.
 #[derive(Debug, Default)]
-pub(crate) struct HeldSlots(BTreeMap<Slot, Reported>);
+pub(crate) struct HeldSlots(OrderedMap<Slot, Reported>);
 
 #[derive(Debug)]
 struct Reported {

@@ -30,13 +30,13 @@ use core::pin::Pin;
 use core::sync::atomic::{AtomicU64, AtomicUsize};
 use core::task::{Poll, Waker};
 use parking_lot::{Mutex, MutexGuard};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, error_reply};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_session::clients::WorkerClients;
 use ringfort_session::{OwnedCommand, script_client};
 use ringfort_wire::distributed::TryOptions;
 use ringfort_wire::{ClusterMap, carried};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// What an execution waits for. Each element of a list gets one answer, and no partition is listed twice.
@@ -93,7 +93,7 @@ impl Stop {
 pub(super) struct Outcome {
     pub(super) reply: Vec<u8>,
     /// The encoded writes for each partition's `Run`.
-    pub(super) writes: BTreeMap<PartitionId, Vec<u8>>,
+    pub(super) writes: OrderedMap<PartitionId, Vec<u8>>,
     /// For a commit group, the members that have begun and that publish.
     pub(super) publishers: Publishers,
 }

@@ -1,13 +1,13 @@
 //! Tells operators what becomes of a worker's transactions: it counts their outcomes, and warns once of a slot that they
 //! keep waiting for.
 
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, ErrorClass};
 use ringfort_ring::{ImpliedTags, Slot};
 use ringfort_session::transaction_stats::{TransactionCounts, TransactionEvent};
 use ringfort_wire::frame::Reader;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::{Commands, WatchedKey};
-use std::collections::BTreeMap;
 
 /// Waits for one slot in one second from which that second counts as contended. Slots that collide by chance stay below.
 const WAITS_PER_SECOND_MIN: u32 = 20;
@@ -21,7 +21,7 @@ const SHOWN_KEY_BYTES: usize = 100;
 pub(crate) struct Observer {
     events: Vec<TransactionEvent>,
     /// The latest waits for each slot that has been busy, so at most 16,384 entries.
-    waits: BTreeMap<Slot, Waits>,
+    waits: OrderedMap<Slot, Waits>,
     /// The slot to warn of, and one of its keys as the log shows it.
     contended: Option<(Slot, String)>,
     has_found_contention: bool,

@@ -12,6 +12,7 @@ use super::interactive::Strategy;
 use crate::route;
 use batch::{Parts, Source};
 use keys::may_grow;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::{Command, DISCARDED, ErrorClass, Protocol, ReplyWriter, discard_cause};
 use ringfort_ring::{PartitionCount, PartitionId, SLOTS, Slot, UNSHARDED_DATABASES};
 use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands, encode_command};
@@ -21,7 +22,6 @@ use ringfort_wire::frame::put_bytes;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::{Commands, put_command};
 use ringfort_wire::{ClusterMap, Sequence};
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The most growth that a first attempt announces for one partition. Large writes often replace what is there, and nodes would
@@ -80,7 +80,7 @@ pub(super) struct Plan {
     /// Whether the transaction stores the place of an import.
     has_import_place: bool,
     /// The encoded sequence numbers that the last attempt has committed, by the position of their member.
-    pub(super) sequence_numbers: BTreeMap<usize, Vec<u8>>,
+    pub(super) sequence_numbers: OrderedMap<usize, Vec<u8>>,
 }
 
 /// What one partition does for a transaction.
@@ -126,7 +126,7 @@ impl Plan {
             met_slots: Vec::new(),
             needs: Needs::default(),
             has_import_place: false,
-            sequence_numbers: BTreeMap::new(),
+            sequence_numbers: OrderedMap::new(),
         };
         let has_scripts = if plan.is_interactive {
             plan.met_slots.extend(key_slots(command));
@@ -213,7 +213,7 @@ impl Plan {
     }
 
     /// The sequences of all that the present attempt holds.
-    pub(super) fn held_sequences(&self) -> BTreeSet<Sequence> {
+    pub(super) fn held_sequences(&self) -> OrderedSet<Sequence> {
         let slots = self.parts.iter().flat_map(|part| &part.slots).chain(&self.met_slots);
         let unsharded = UNSHARDED_DATABASES
             .filter(|_| self.needs.all_databases)

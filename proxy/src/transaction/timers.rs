@@ -2,11 +2,11 @@
 
 use super::attempt::{Attempt, End};
 use super::{Coordinator, Transaction};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::error_reply;
 use ringfort_ring::PartitionId;
 use ringfort_session::link::Failure;
 use ringfort_wire::distributed::Step;
-use std::collections::BTreeMap;
 
 /// Age from which an attempt gives up if one of its partitions cannot be reached, in µs. A redirection takes less.
 pub(super) const UNREACHABLE_US: u64 = 50_000;
@@ -119,7 +119,7 @@ impl Coordinator {
 
     /// Keeps the holds of slow attempts from getting stuck, unless they wait for a home that cannot decide.
     fn renew_holds(&mut self, is_reachable: impl Fn(PartitionId) -> bool) {
-        let mut renewed = BTreeMap::<_, Vec<_>>::new();
+        let mut renewed = OrderedMap::<_, Vec<_>>::new();
         for (_, attempt) in self.old_attempts() {
             let is_slow = attempt.started_us() + KEEP_ALIVE_US <= self.environment.now_us;
             let may_finish = attempt.has_sent_large_commit() || attempt.home().is_some_and(&is_reachable);
@@ -133,7 +133,7 @@ impl Coordinator {
     }
 
     fn send_signs_of_life(&mut self) {
-        let (mut alive, mut refused) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let (mut alive, mut refused) = (OrderedMap::<_, Vec<_>>::new(), Vec::new());
         for (_, attempt) in self.old_attempts() {
             attempt.partitions_with_holds().for_each(|p| alive.entry(p).or_default().push(attempt.id()));
             refused.extend(attempt.is_refused().then(|| attempt.id().number()));

@@ -2,6 +2,7 @@
 //! [reports](ringfort_wire::worker_report).
 
 use super::{Next, Upstream};
+use ringfort_ordered::OrderedMap;
 use ringfort_session::counters::DataStats;
 use ringfort_session::hub::DatabaseCounts;
 use ringfort_session::link::LinkId;
@@ -9,7 +10,6 @@ use ringfort_wire::WireError;
 use ringfort_wire::counters::{Counters, DatabaseCounters, Table as _};
 use ringfort_wire::leads::{LeaderTerm, Leads};
 use ringfort_wire::worker_report::{Databases, WorkerReport};
-use std::collections::BTreeMap;
 
 /// The latest announcements of all nodes.
 #[derive(Debug, Default)]
@@ -22,8 +22,8 @@ pub(super) struct Announcements {
     /// For each partition, its databases as last reported by its leader.
     databases: Vec<Option<Databases>>,
     /// The last announcement on each link that is up, after the number of splits that its worker had followed.
-    leads: BTreeMap<LinkId, (u8, Leads)>,
-    reports: BTreeMap<LinkId, WorkerReport>,
+    leads: OrderedMap<LinkId, (u8, Leads)>,
+    reports: OrderedMap<LinkId, WorkerReport>,
     /// The final counters of processes that have since restarted, so that the totals never decrease.
     past: Counters,
 }
@@ -81,8 +81,8 @@ impl Announcements {
     }
 
     /// The sums of the last reported counters of each database.
-    pub(super) fn databases(&self) -> BTreeMap<u8, DatabaseCounters> {
-        let mut sums = BTreeMap::<u8, DatabaseCounters>::new();
+    pub(super) fn databases(&self) -> OrderedMap<u8, DatabaseCounters> {
+        let mut sums = OrderedMap::<u8, DatabaseCounters>::new();
         for (database, counters) in self.databases.iter().flatten().flatten() {
             sums.entry(*database).or_default().add(counters);
         }

@@ -3,7 +3,7 @@
 //! The reads of a client that has left may wait at a node for a long time. A new client with the same number would wait
 //! behind them, so numbers are given out in a cycle.
 
-use std::collections::BTreeSet;
+use ringfort_ordered::OrderedSet;
 
 /// Most clients that have a number of their own. Half of the numbers stay free, so one is found quickly.
 const OWNERS_MAX: usize = 1 << 15;
@@ -13,7 +13,7 @@ const OWNERS_MAX: usize = 1 << 15;
 pub(super) struct ConnectionNumbers {
     /// By the slab index of the client. A number stays taken until another client gets that index.
     by_index: Vec<u16>,
-    taken: BTreeSet<u16>,
+    taken: OrderedSet<u16>,
     last: u16,
 }
 

@@ -51,7 +51,7 @@ impl Host for Upstream {
         self.announcements.partition_bytes()
     }
 
-    fn databases(&self) -> std::collections::BTreeMap<u8, DatabaseCounters> {
+    fn databases(&self) -> ringfort_ordered::OrderedMap<u8, DatabaseCounters> {
         self.announcements.databases()
     }
 

@@ -1,9 +1,9 @@
 //! The part of a plan that concerns the keys which `apply` cannot change, because processes read them when they start.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use ringfort_cluster::config::{Config, StartKeys};
+use ringfort_ordered::OrderedMap;
 use ringfort_toolkit::access::find::{Target, connect, proxy_address, query_json};
 use ringfort_toolkit::settings;
 use ringfort_toolkit::status::Status;
@@ -15,7 +15,7 @@ const HOW_TO_RESTART: &str = "give these processes the file, and restart them: n
 #[derive(Default)]
 pub(super) struct Restarts {
     /// For each list of keys, the processes that run with other values of them.
-    needed: BTreeMap<String, Vec<String>>,
+    needed: OrderedMap<String, Vec<String>>,
     /// The processes that do not say what they were started with.
     unknown: Vec<String>,
     /// Whether the separate proxy is among them. It may still run at an earlier address.

@@ -1,7 +1,6 @@
 //! Announces replaced data folders, quarantined replicas and recoveries since `up` started, each once. Does no I/O.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use ringfort_toolkit::status::recovery::{self, Recovery, Waiting};
 use ringfort_wire::ClusterMap;
@@ -10,11 +9,11 @@ use ringfort_wire::ClusterMap;
 #[derive(Debug, Default)]
 pub(super) struct Announcements {
     /// The last known store id of each node, or 0 if it had not joined.
-    folders: BTreeMap<NodeId, u128>,
+    folders: OrderedMap<NodeId, u128>,
     /// When this program started, in ms since 1970.
     since_ms: u64,
     /// The announced recoveries, as partition and incarnation.
-    recovered: BTreeSet<(u16, u32)>,
+    recovered: OrderedSet<(u16, u32)>,
     waiting: Vec<Waiting>,
 }
 
@@ -52,8 +51,8 @@ impl Announcements {
     }
 }
 
-fn folders(map: &ClusterMap) -> BTreeMap<NodeId, u128> {
-    let mut folders = BTreeMap::new();
+fn folders(map: &ClusterMap) -> OrderedMap<NodeId, u128> {
+    let mut folders = OrderedMap::new();
     folders.extend(map.nodes.iter().map(|node| (node.id.clone(), node.store_id)));
     folders
 }

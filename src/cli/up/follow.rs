@@ -7,7 +7,6 @@
 //! ```
 //! Every poll recomputes the remaining work ([`decide::todo`]), so the next poll makes up for a failed one.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,6 +15,7 @@ use ringfort_cluster::config::{Config, ConfigError, NodeConfig, Place};
 use ringfort_cluster::meta::plan::{Refusal, Wanted};
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::folder::kept_map;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::level;
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_toolkit::access::client::AccessDenied;
@@ -65,7 +65,7 @@ type ClusterView = (ClusterMap, Status);
 pub(super) struct Reconciler<'a> {
     up: &'a Plan,
     phase: watch::Receiver<Phase>,
-    children: BTreeMap<NodeId, Child>,
+    children: OrderedMap<NodeId, Child>,
     /// The file's last valid content, with the running values for settings that cannot change.
     file: Config,
     /// The config that the processes run with.
@@ -89,7 +89,7 @@ pub(super) struct Reconciler<'a> {
     has_ignored_keys: bool,
     /// The settings that a save has asked for, until the cluster has them. A start asks for none, since it must not undo
     /// a CONFIG SET.
-    due_settings: BTreeSet<String>,
+    due_settings: OrderedSet<String>,
     /// The value of `partitions` in the last valid file, if that is a number.
     named_partitions: Option<PartitionCount>,
     /// Whether a save has changed that value. A split cannot be undone, so an edit of another key must not start one.
@@ -170,7 +170,7 @@ impl<'a> Reconciler<'a> {
             raised_level: 0,
             has_notes: false,
             has_ignored_keys: false,
-            due_settings: BTreeSet::new(),
+            due_settings: OrderedSet::new(),
             named_partitions: up.named_partitions,
             can_split: false,
         }

@@ -1,12 +1,12 @@
 //! Writes a child's log to a file in the data folder, and selects the lines to show on the terminal.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use ringfort_engine::files;
 use ringfort_net::logging::Format;
+use ringfort_ordered::OrderedMap;
 
 /// Size at which a log file is rotated to `NAME.log.1`, replacing the previous one.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -80,7 +80,7 @@ fn open(path: &Path) -> io::Result<(File, u64)> {
 #[derive(Default)]
 pub(super) struct LogFilter {
     /// When each message was last shown, keyed by its text without fields.
-    shown_us: BTreeMap<String, u64>,
+    shown_us: OrderedMap<String, u64>,
 }
 
 impl LogFilter {

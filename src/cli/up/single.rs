@@ -21,7 +21,6 @@ mod save;
 mod stale;
 mod systemd;
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
@@ -33,6 +32,7 @@ use anyhow::Context as _;
 use parking_lot::Mutex;
 use ringfort_cluster::config::Config;
 use ringfort_engine::files::{self, PathContext as _};
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_toolkit::process;
 use ringfort_toolkit::terminal::output::{err, out};
@@ -214,10 +214,10 @@ fn node_config(ports: &OwnPorts, log_level: &str) -> anyhow::Result<Config> {
 }
 
 /// The values of the fixed settings that this server obeys, for CONFIG GET.
-fn shown_settings(options: &Options) -> BTreeMap<&'static str, String> {
+fn shown_settings(options: &Options) -> OrderedMap<&'static str, String> {
     let path = |path: Option<&Path>| path.map(|path| path.display().to_string()).unwrap_or_default();
     let yes_or_no = |is_on: bool| if is_on { "yes" } else { "no" }.to_owned();
-    BTreeMap::from([
+    OrderedMap::from([
         ("aclfile", path(options.acl_file.as_deref())),
         ("appenddirname", options.append_dir_name.clone()),
         ("appendfilename", options.append_file_name.clone()),

@@ -2,12 +2,12 @@
 
 use super::{now_ms, partitions};
 use crate::node::control::Control;
+use ringfort_ordered::OrderedMap;
 use ringfort_session::{Event, EventKind};
 use ringfort_wire::GroupId;
-use std::collections::BTreeMap;
 
 /// Records how the diverged replicas differ from the `recorded` ones. After a failure, the next call tries again.
-pub(super) fn record(control: &Control, recorded: &mut BTreeMap<u16, u64>) {
+pub(super) fn record(control: &Control, recorded: &mut OrderedMap<u16, u64>) {
     let diverged = control.shared.diverged.lock().clone();
     if diverged == *recorded || !control.folder.keep_diverged(&diverged) {
         return;

@@ -1,9 +1,9 @@
 //! Sums up the changes of the partitions' leaders in one event, with their cause.
 
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use ringfort_session::{Event, EventKind};
 use ringfort_wire::ClusterMap;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Changes are reported once none has followed for so long. Each node has reported its condition meanwhile.
 const QUIET_MS: u64 = 1200;
@@ -17,7 +17,7 @@ pub(super) struct LeaderChanges {
     /// The last known leader of each partition.
     leaders: Vec<Option<NodeId>>,
     /// The former leader of each partition whose change is not reported yet.
-    former: BTreeMap<usize, NodeId>,
+    former: OrderedMap<usize, NodeId>,
     /// The times of the first and the last of those changes.
     first_ms: u64,
     last_ms: u64,
@@ -79,7 +79,7 @@ impl LeaderChanges {
                 None => "a leader was late or has restarted".to_owned(),
             }
         };
-        let mut counts = BTreeMap::<String, usize>::new();
+        let mut counts = OrderedMap::<String, usize>::new();
         self.former.iter().map(cause).for_each(|cause| *counts.entry(cause).or_default() += 1);
         let describe = |(cause, &count): (&String, &usize)| match counts.len() {
             1 => cause.clone(),
@@ -104,7 +104,7 @@ impl LeaderChanges {
     }
 }
 
-fn listed(names: BTreeSet<String>, separator: &str) -> String {
+fn listed(names: OrderedSet<String>, separator: &str) -> String {
     let more = (names.len() > NAMES_MAX).then(|| "more".to_owned());
     names.into_iter().take(NAMES_MAX).chain(more).collect::<Vec<_>>().join(separator)
 }

@@ -6,12 +6,12 @@
 use super::now_ms;
 use crate::node::control::Control;
 use ringfort_net::link::Link;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use ringfort_session::{Event, EventKind};
 use ringfort_wire::hello::HelloAck;
 use ringfort_wire::{ClusterMap, FrameKind, frame};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
 use std::rc::Rc;
@@ -36,7 +36,7 @@ const LOST: &str = "is lost";
 
 /// The other members, each with the task that listens to it.
 #[derive(Default)]
-pub(super) struct Peers(BTreeMap<NodeId, (Rc<RefCell<Peer>>, JoinHandle<()>)>);
+pub(super) struct Peers(OrderedMap<NodeId, (Rc<RefCell<Peer>>, JoinHandle<()>)>);
 
 #[derive(Default)]
 struct Peer {
@@ -62,7 +62,7 @@ impl Peers {
     }
 
     /// The members that are lost or stopping.
-    pub(super) fn absent(&self) -> BTreeSet<NodeId> {
+    pub(super) fn absent(&self) -> OrderedSet<NodeId> {
         let absent = self
             .0
             .iter()

@@ -6,11 +6,11 @@
 use super::{Folder, write_durably};
 use ringfort_engine::folder::checksum;
 use ringfort_engine::folder::layout::DIVERGED_FILE;
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 
 impl Folder {
     /// Reads the list. A folder without the file has no diverged replica.
-    pub(in crate::node) fn diverged(&self) -> anyhow::Result<BTreeMap<u16, u64>> {
+    pub(in crate::node) fn diverged(&self) -> anyhow::Result<OrderedMap<u16, u64>> {
         let advice =
             "save the node's keys with `ringfort backup --data-dir`, and start it once with --rebuild";
         let replicas =
@@ -19,7 +19,7 @@ impl Folder {
     }
 
     /// Replaces the list. Returns `false`, and logs the reason, if that fails.
-    pub(in crate::node) fn keep_diverged(&self, replicas: &BTreeMap<u16, u64>) -> bool {
+    pub(in crate::node) fn keep_diverged(&self, replicas: &OrderedMap<u16, u64>) -> bool {
         write_durably(&self.path, DIVERGED_FILE, serde_json::json!(replicas).to_string().as_bytes())
             .inspect_err(|error| {
                 tracing::warn!(error = format!("{error:#}"), "the diverged replicas are not recorded")

@@ -10,9 +10,9 @@ use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::folder::kept::{Flushed, KeptFiles};
 use ringfort_engine::worker::core::FlushKeeper;
 use ringfort_engine::worker::shared::Shared;
+use ringfort_ordered::OrderedMap;
 use ringfort_store::AppliedFlush;
 use ringfort_wire::{ClusterMap, FLUSH_UNDO_SECONDS};
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -28,7 +28,7 @@ const PARTS_MAX: usize = 8;
 const FLUSHES_MAX: usize = 3;
 
 /// The flushes whose files are not linked yet, and the map at that time.
-type Noted = (BTreeMap<u16, Flushed>, Arc<ClusterMap>);
+type Noted = (OrderedMap<u16, Flushed>, Arc<ClusterMap>);
 
 #[derive(Debug)]
 struct Keeper {
@@ -140,7 +140,7 @@ impl FlushKeeper for Keeper {
         }
         let mut noted = self.noted.lock();
         let flushed =
-            noted.get_or_insert_with(|| (BTreeMap::new(), Arc::clone(map))).0.entry(group).or_default();
+            noted.get_or_insert_with(|| (OrderedMap::new(), Arc::clone(map))).0.entry(group).or_default();
         *flushed = Flushed { index: flush.index, bytes: flush.bytes.max(flushed.bytes) };
         let _ = self.wake.try_send(());
     }
@@ -174,7 +174,7 @@ impl FlushKeeper for Keeper {
 
 impl State {
     /// Describes the files for a flush. `None` if it has deleted nothing, or much less than one just before it.
-    fn admit(&self, flushed: BTreeMap<u16, Flushed>, now_ms: u64) -> Option<KeptFiles> {
+    fn admit(&self, flushed: OrderedMap<u16, Flushed>, now_ms: u64) -> Option<KeptFiles> {
         let open = self
             .flushes
             .last()
@@ -240,8 +240,8 @@ impl State {
 }
 
 /// The most that any of `parts` has deleted in each group. A sum would let many small flushes outrank a large one.
-fn bytes_by_group(parts: &[KeptFiles]) -> BTreeMap<u16, u64> {
-    let mut most = BTreeMap::new();
+fn bytes_by_group(parts: &[KeptFiles]) -> OrderedMap<u16, u64> {
+    let mut most = OrderedMap::new();
     for (group, flushed) in parts.iter().flat_map(|kept| &kept.flushed) {
         let bytes = most.entry(*group).or_default();
         *bytes = flushed.bytes.max(*bytes);

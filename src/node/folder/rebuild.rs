@@ -21,9 +21,9 @@ use ringfort_engine::folder::layout::{
 };
 use ringfort_engine::folder::{Identity, checksum, read_map};
 use ringfort_engine::log::names::is_log_file;
+use ringfort_ordered::OrderedSet;
 use ringfort_ring::NodeId;
 use rustix::fs::Access;
-use std::collections::BTreeSet;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -224,7 +224,7 @@ impl<'a> Rebuild<'a> {
 
     fn sync_renames(&self) -> io::Result<()> {
         let paths = self.renames.iter().flat_map(|rename| [&rename.from, &rename.to]);
-        let folders: BTreeSet<&Path> = paths.filter_map(|path| path.parent()).collect();
+        let folders: OrderedSet<&Path> = paths.filter_map(|path| path.parent()).collect();
         folders.into_iter().try_for_each(files::sync)
     }
 

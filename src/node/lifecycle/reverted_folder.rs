@@ -8,10 +8,10 @@ use ringfort_cluster::folders::{FolderState, RepairStep, Survey};
 use ringfort_cluster::meta::form::NOT_JOINED;
 use ringfort_cluster::meta::replace::can_lose;
 use ringfort_engine::worker::core::check_diverged;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::level;
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, MetaChange};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -106,7 +106,7 @@ async fn wait_for_repair(control: &Control, mut stored: ClusterMap) -> anyhow::R
     let mut map = stored.clone();
     loop {
         let answers = control.ask_about_folders(&map).await;
-        let mut states = BTreeMap::from([(control.node.clone(), control.witness.state.get())]);
+        let mut states = OrderedMap::from([(control.node.clone(), control.witness.state.get())]);
         for (node, answer) in answers {
             states.insert(node, answer.state);
             map = answer.map.filter(|theirs| theirs.epoch > map.epoch).unwrap_or(map);
@@ -190,7 +190,7 @@ pub(super) async fn confirm(control: &Rc<Control>, found: &Contents) -> anyhow::
 fn mark_if_behind(
     control: &Control,
     found: &Contents,
-    answers: &BTreeMap<NodeId, Answer>,
+    answers: &OrderedMap<NodeId, Answer>,
 ) -> anyhow::Result<bool> {
     let later =
         answers.values().flat_map(|answer| &answer.seen).filter(|seen| found.progress.is_behind(seen));
@@ -198,7 +198,7 @@ fn mark_if_behind(
     control.folder.mark_behind(run).map(|()| true)
 }
 
-fn have_all_answered(control: &Control, map: &ClusterMap, answers: &BTreeMap<NodeId, Answer>) -> bool {
+fn have_all_answered(control: &Control, map: &ClusterMap, answers: &OrderedMap<NodeId, Answer>) -> bool {
     let mut others = map.nodes.iter().filter(|node| node.id != control.node && node.store_id != 0);
     others.all(|node| answers.contains_key(&node.id))
 }

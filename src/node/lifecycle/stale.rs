@@ -8,9 +8,9 @@ use ringfort_cluster::meta::form::NOT_JOINED;
 use ringfort_cluster::meta::replace::can_lose;
 use ringfort_engine::worker::MetaVote;
 use ringfort_net::presence::{Presence, Prober};
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, PeerSecret};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ struct Answer {
     is_running: bool,
 }
 
-type Answers = BTreeMap<NodeId, Answer>;
+type Answers = OrderedMap<NodeId, Answer>;
 
 /// Sets the folder's files aside if they may be stale. Returns `true` if such files stay because the cluster may need
 /// them: the node must then [`wait_for_voters`].

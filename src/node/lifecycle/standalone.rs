@@ -18,6 +18,7 @@ use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::worker::shell::Inbox;
 use ringfort_net::accept::ACCEPT_PAUSE;
 use ringfort_net::stream::ClientSocket;
+use ringfort_ordered::OrderedMap;
 use ringfort_proxy::server::{Handover, POPS_GRACE, ProxyOptions, Running, start_hosted};
 use ringfort_resp::{ErrorClass, level};
 use ringfort_session::clients::Clients;
@@ -28,7 +29,6 @@ use ringfort_wire::{ClusterMap, MetaChange, PeerSecret};
 use rustix::process::Signal;
 pub(crate) use saves::{OwnServer, Save};
 use socket2::Socket;
-use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -56,9 +56,9 @@ pub(crate) struct StandaloneOptions {
     /// The first TCP address among them.
     pub(crate) address: Option<SocketAddr>,
     /// The value of every setting that can be changed.
-    pub(crate) settings: BTreeMap<String, String>,
+    pub(crate) settings: OrderedMap<String, String>,
     /// All users. If `default` is missing, it may do everything, and its password is `requirepass`.
-    pub(crate) users: BTreeMap<String, User>,
+    pub(crate) users: OrderedMap<String, User>,
     pub(crate) fsync: bool,
     pub(crate) keeps_data: bool,
     pub(crate) saves: Arc<Saves>,
@@ -67,7 +67,7 @@ pub(crate) struct StandaloneOptions {
     pub(crate) on_sigint: StopMode,
     pub(crate) first_load: Option<Box<dyn FirstLoad>>,
     /// See [`Standalone::shown`].
-    pub(crate) shown: BTreeMap<&'static str, String>,
+    pub(crate) shown: OrderedMap<&'static str, String>,
     /// See [`Standalone::disabled`].
     pub(crate) disabled: Arc<[String]>,
     pub(crate) stops_on_hang_up: bool,
@@ -229,8 +229,8 @@ async fn finish_upgrade(control: &Control) -> anyhow::Result<()> {
 /// Replaces the users and the settings of an earlier run.
 async fn configure(
     control: &Control,
-    users: &BTreeMap<String, User>,
-    settings: &BTreeMap<String, String>,
+    users: &OrderedMap<String, User>,
+    settings: &OrderedMap<String, String>,
 ) -> anyhow::Result<()> {
     // The users come first, because a change of `default` clears `requirepass`.
     for request in user_requests(&*current_map(control)?, users) {
@@ -262,8 +262,8 @@ async fn set_durability(control: &Control, fsync: bool) -> anyhow::Result<()> {
 }
 
 /// Lists the requests that turn the users of `map` into `wanted`.
-fn user_requests(map: &ClusterMap, wanted: &BTreeMap<String, User>) -> Vec<Request> {
-    let mut lines = BTreeMap::from([(DEFAULT_USER, OPEN_LINE.to_owned())]);
+fn user_requests(map: &ClusterMap, wanted: &OrderedMap<String, User>) -> Vec<Request> {
+    let mut lines = OrderedMap::from([(DEFAULT_USER, OPEN_LINE.to_owned())]);
     lines.extend(wanted.iter().map(|(name, user)| (name.as_str(), user.to_string())));
     let others = map.user_names().into_iter().filter(|name| !lines.contains_key(name));
     let mut requests: Vec<_> = others.map(|name| Request::Delete([name.to_owned()].into())).collect();

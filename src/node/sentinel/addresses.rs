@@ -6,17 +6,17 @@
 
 use ringfort_cluster::config::{Config, NodeConfig};
 use ringfort_cluster::meta::addresses::SENTINELS;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, MetaChange};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 /// Maximum number of nodes in the table. Even with the longest host names, that leaves room for the other settings.
 const SENTINELS_MAX: usize = 32;
 
 /// The members that have a Sentinel port.
-pub(super) type Table = BTreeMap<NodeId, Addresses>;
+pub(super) type Table = OrderedMap<NodeId, Addresses>;
 
 /// What clients are told about one node, each as `HOST:PORT`. A plain port that is off is empty, since older versions need a text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,8 +6,8 @@ use super::addresses::HostPort;
 use super::masters::View;
 use super::replies::{Instance, Replies, VERSION};
 use bytes::{Buf as _, BytesMut};
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::{CommandDecoder, Glob, Limits, Protocol, ReplyWriter, Status};
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// Maximum length of a command. The longest that clients send is HELLO with a password.
@@ -42,7 +42,7 @@ pub(super) struct Connection {
     protocol: Protocol,
     decoder: CommandDecoder,
     input: BytesMut,
-    subscriptions: BTreeSet<(Kind, Vec<u8>)>,
+    subscriptions: OrderedSet<(Kind, Vec<u8>)>,
 }
 
 impl Connection {
@@ -59,7 +59,7 @@ impl Connection {
             protocol: Protocol::Resp2,
             decoder,
             input: BytesMut::new(),
-            subscriptions: BTreeSet::new(),
+            subscriptions: OrderedSet::new(),
         }
     }
 

@@ -8,11 +8,11 @@
 //! one role for all names.
 
 use super::addresses::{self, Addresses, Table};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::{NodeId, PartitionId, slot_of};
 use ringfort_session::clients::SentinelRole;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::settings::SENTINEL_NAMES;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a master stays while its partition has no leader. An election takes less, so clients move only once.
 const ELECTION_US: u64 = 1_000_000;
@@ -40,13 +40,13 @@ pub(super) enum Readiness {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct View {
     /// The master of each name that has had one.
-    pub(super) masters: BTreeMap<String, Master>,
+    pub(super) masters: OrderedMap<String, Master>,
     /// The other nodes that have a Sentinel port.
     pub(super) others: Table,
     /// The nodes that are master of no name, which may include this one.
     pub(super) replicas: Table,
     /// The nodes whose proxies are not ready, and the slow replicas while there is a fit one.
-    pub(super) down: BTreeSet<NodeId>,
+    pub(super) down: OrderedSet<NodeId>,
     /// This node's id.
     pub(super) own_id: String,
 }
@@ -95,14 +95,22 @@ pub(super) struct Masters {
     split_end_us: u64,
     table: Table,
     /// Each name, with the time since which the partition that decides has had no leader.
-    names: BTreeMap<String, Option<u64>>,
+    names: OrderedMap<String, Option<u64>>,
     view: View,
 }
 
 impl Masters {
     pub(super) fn new(own: NodeId) -> Self {
         let view = View { own_id: own.0.clone(), ..View::default() };
-        Self { own, epoch: 0, splits: 0, split_end_us: 0, table: Table::new(), names: BTreeMap::new(), view }
+        Self {
+            own,
+            epoch: 0,
+            splits: 0,
+            split_end_us: 0,
+            table: Table::new(),
+            names: OrderedMap::new(),
+            view,
+        }
     }
 
     /// Chooses the masters again, and returns the resulting view.

@@ -5,10 +5,10 @@
 use super::addresses::Table;
 use super::masters::Readiness;
 use crate::node::control::Control;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_wire::{FrameKind, frame};
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub(super) const DOWN_AFTER: Duration = Duration::from_secs(2);
 
 /// The nodes that are being asked.
 #[derive(Default)]
-pub(super) struct Peers(BTreeMap<NodeId, Peer>);
+pub(super) struct Peers(OrderedMap<NodeId, Peer>);
 
 #[derive(Clone, Copy)]
 struct Answer {

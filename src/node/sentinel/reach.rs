@@ -3,8 +3,8 @@
 //! A partition without a leader is missing everywhere, and so counts against no node.
 
 use ringfort_engine::worker::Shared;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
-use std::collections::BTreeMap;
 
 /// How long a node must stay behind. The nodes learn of new leaders, and are asked, at different times.
 const BEHIND_US: u64 = 3_000_000;
@@ -18,11 +18,11 @@ pub(in crate::node) fn reached_partitions(shared: &Shared) -> u16 {
 
 /// For each node that is behind, since when, and the best count at that time.
 #[derive(Debug, Default)]
-pub(super) struct Reach(BTreeMap<NodeId, (u64, u16)>);
+pub(super) struct Reach(OrderedMap<NodeId, (u64, u16)>);
 
 impl Reach {
     /// Takes the [`reached_partitions`] of the nodes that are ready.
-    pub(super) fn update(&mut self, counts: &BTreeMap<&NodeId, u16>, now_us: u64) {
+    pub(super) fn update(&mut self, counts: &OrderedMap<&NodeId, u16>, now_us: u64) {
         let best = counts.values().copied().max().unwrap_or(0);
         // A node that has reached the earlier best count only lags while the counts rise.
         self.0.retain(|node, (_, then)| counts.get(node).is_some_and(|count| *count < best.min(*then)));

@@ -5,7 +5,7 @@
 //! when no read precedes its write, no two forward zones overlap, and no backward zone lies within a forward zone.
 
 use super::{NEVER, Span};
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 
 /// The history of one register, which starts without a value.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ struct Cluster {
 impl Register {
     /// Checks that the history is linearizable. The error describes a violation.
     pub(crate) fn check(&self) -> Result<(), String> {
-        let mut clusters: BTreeMap<Option<u64>, Cluster> = BTreeMap::new();
+        let mut clusters: OrderedMap<Option<u64>, Cluster> = OrderedMap::new();
         let initial = Span { invoke: 0, ret: 0 };
         for (value, write) in self.writes.iter().map(|&(v, s)| (Some(v), s)).chain([(None, initial)]) {
             let cluster = Cluster { value, write, first_return: write.ret, last_invoke: write.invoke };

@@ -3,7 +3,7 @@
 
 use super::{NEVER, Span};
 use crate::laws;
-use std::collections::{BTreeMap, BTreeSet};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 
 /// The history of a value that starts empty and grows by one with each addition.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ impl Sequence {
     /// The check is exact. Two operations are either ordered by their positions or are reads of the same size.
     /// Additions with an unknown outcome fill the unclaimed positions earliest first, which is optimal.
     pub(crate) fn check(&self) -> Result<(), String> {
-        let mut places = BTreeMap::new();
+        let mut places = OrderedMap::new();
         for &(place, span) in &self.additions {
             if place == 0 || places.insert(place, span).is_some() {
                 return Err(format!(
@@ -36,7 +36,7 @@ impl Sequence {
         let mut unknown = unknown.into_iter();
         // Each unclaimed position must be explained by an unacknowledged addition.
         for place in 1..=top {
-            if let std::collections::btree_map::Entry::Vacant(vacant) = places.entry(place) {
+            if let ringfort_ordered::map::Entry::Vacant(vacant) = places.entry(place) {
                 let Some(invoke) = unknown.next() else {
                     return Err(format!(
                         "size {place} was reached by more additions than were ever asked for"
@@ -95,7 +95,7 @@ impl List {
     pub(crate) fn check(&self) -> Result<(), String> {
         let empty = Vec::new();
         let longest = self.reads.iter().map(|r| &r.0).max_by_key(|r| r.len()).unwrap_or(&empty);
-        let mut places = BTreeMap::new();
+        let mut places = OrderedMap::new();
         for (token, place) in longest.iter().zip(1u64..) {
             if places.insert(*token, place).is_some() {
                 return Err(format!("token {token:?} is there twice"));
@@ -116,7 +116,7 @@ impl List {
             }
             sequence.reads.push((read.len() as u64, *span));
         }
-        let known: BTreeSet<Token> = self.appends.iter().map(|a| a.0).collect();
+        let known: OrderedSet<Token> = self.appends.iter().map(|a| a.0).collect();
         if let Some(token) = longest.iter().find(|t| !known.contains(t)) {
             return Err(format!("token {token:?} is there, which was never sent or was refused"));
         }
@@ -135,7 +135,7 @@ impl List {
             }
         }
         // A read must see its own connection's earlier write, even if that was not yet answered when the read was sent.
-        let acknowledged: BTreeSet<Token> =
+        let acknowledged: OrderedSet<Token> =
             self.appends.iter().filter(|a| a.1.is_some()).map(|a| a.0).collect();
         for (token, seen) in self.own.iter().filter(|(token, _)| acknowledged.contains(token)) {
             let place = places.get(token).map_or(longest.len() + 1, |place| *place as usize);

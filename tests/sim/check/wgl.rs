@@ -4,13 +4,13 @@
 use super::register::Register;
 use super::sequence::Sequence;
 use super::{NEVER, Span};
-use std::collections::BTreeSet;
+use ringfort_ordered::OrderedSet;
 
 /// Whether some order of the operations is legal. `step(state, operation)` returns the next state, or `None` if the
 /// operation cannot come next. Operations that never return may be left out.
 fn search<S: Clone + Ord>(spans: &[Span], initial: S, step: &dyn Fn(&S, usize) -> Option<S>) -> bool {
     let needed: u32 = (0..spans.len()).filter(|&i| spans[i].ret != NEVER).map(|i| 1 << i).sum();
-    let mut seen = BTreeSet::new();
+    let mut seen = OrderedSet::new();
     let mut stack = vec![(0u32, initial)];
     while let Some((done, state)) = stack.pop() {
         if done & needed == needed {

@@ -7,11 +7,11 @@ mod source;
 
 use crate::laws;
 use anyhow::{Result, ensure};
+use ringfort_ordered::OrderedMap;
 use ringfort_testing::Rng;
 use ringfort_transfer::import::core::Info;
 use ringfort_transfer::import::core::cut_over::*;
 use source::{ADDRESSES, ReplicaSet, Server};
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ struct World {
 fn cut_overs() {
     let first = crate::variable("FIRST").unwrap_or(0);
     let len = crate::variable("SEEDS");
-    let mut seen = BTreeMap::new();
+    let mut seen = OrderedMap::new();
     for seed in first..first + len.unwrap_or_else(|| ringfort_testing::short_or_long(SEEDS, 50 * SEEDS)) {
         let mut world = World::new(seed);
         let has_faults = world.faults_left != 0;

@@ -7,8 +7,8 @@ use super::request::{ACCOUNTS, Action, List, Request, Role};
 use crate::client::classify_reply;
 use crate::laws;
 use ringfort_loadgen::serial::{self, Operation, Outcome, Step};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::reply::Value;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// A request that has been sent.
 #[derive(Debug)]
@@ -87,11 +87,11 @@ pub(crate) struct History {
     clock: u64,
     operations: Vec<Operation>,
     /// The length that each connection's last answered command has left each list with.
-    lengths: BTreeMap<(u64, List), usize>,
-    expiring: BTreeMap<usize, Expiring>,
+    lengths: OrderedMap<(u64, List), usize>,
+    expiring: OrderedMap<usize, Expiring>,
     expiries: Expiries,
     /// The values of conditional appends in scripts with an unknown outcome.
-    conditional: BTreeSet<u64>,
+    conditional: OrderedSet<u64>,
     pub(crate) elements: Elements,
     /// Whether keys may be evicted, so that the bank does not balance.
     pub(crate) evicts: bool,

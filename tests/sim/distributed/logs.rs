@@ -10,6 +10,7 @@ use crate::laws;
 use crate::pipelines::observer::Observer;
 use ringfort_engine::shard::backup::StoredCut;
 use ringfort_engine::shard::machine::{HoldView, PartitionMachine, Turns};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::{Command, Effects};
 use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId, unsharded_slot};
 use ringfort_store::EffectLog;
@@ -19,7 +20,6 @@ use ringfort_wire::hello::Channel;
 use ringfort_wire::map::split::{splits_of, without_splits};
 use ringfort_wire::request::{Request, Status};
 use ringfort_wire::{FrameKind, frame};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// How often the paths of the protocol were taken.
 #[derive(Debug, Clone, Copy, Default)]
@@ -59,9 +59,9 @@ struct Partition {
     index: u64,
     holds: Vec<HoldView>,
     /// The growth that the present holds have announced, by attempt and number. A hold that found no room claims nothing.
-    claims: BTreeMap<(AttemptId, u8), u64>,
+    claims: OrderedMap<(AttemptId, u8), u64>,
     /// The indexes after which the partition had holds.
-    held_at: BTreeSet<u64>,
+    held_at: OrderedSet<u64>,
     /// The index of the first entry about the key of a blocked client.
     first_await: Option<u64>,
     /// Every entry so far, with its index.
@@ -79,27 +79,27 @@ struct Attempt {
     /// Whether the home has answered "aborted" while a partition had yet to run.
     is_aborted: bool,
     /// How often each partition has run the writes. Once committed, it lists all partitions of the attempt.
-    runs: BTreeMap<PartitionId, u32>,
+    runs: OrderedMap<PartitionId, u32>,
     /// The index at which each partition has run the writes.
-    run_at: BTreeMap<PartitionId, u64>,
+    run_at: OrderedMap<PartitionId, u64>,
     /// The partitions for which the decision has writes.
-    writers: BTreeSet<PartitionId>,
+    writers: OrderedSet<PartitionId>,
     /// The partition that has logged the decision.
     home: Option<PartitionId>,
     /// The index at which the home has granted its hold.
     home_index: u64,
     /// For each hold, by partition and number, the lowest partition in which another hold of the attempt has waited
     /// meanwhile.
-    waited: BTreeMap<(PartitionId, u8), PartitionId>,
+    waited: OrderedMap<(PartitionId, u8), PartitionId>,
 }
 
 /// A copy of every partition, and what has become of each attempt.
 #[derive(Debug)]
 pub(crate) struct Logs {
     partitions: Vec<Partition>,
-    attempts: BTreeMap<AttemptId, Attempt>,
+    attempts: OrderedMap<AttemptId, Attempt>,
     /// The unanswered `Try` steps that need an overlay.
-    tries: BTreeMap<RequestId, (PartitionId, AttemptId)>,
+    tries: OrderedMap<RequestId, (PartitionId, AttemptId)>,
     pub(crate) counts: Counts,
     /// Set in a run with pipelines. A split hands it on to the children.
     pub(crate) pipelines: Option<Observer>,
@@ -127,8 +127,8 @@ impl Logs {
             machine,
             index,
             holds: Vec::new(),
-            claims: BTreeMap::new(),
-            held_at: BTreeSet::new(),
+            claims: OrderedMap::new(),
+            held_at: OrderedSet::new(),
             first_await: None,
             entries: Vec::new(),
             seal_index: 0,
@@ -138,8 +138,8 @@ impl Logs {
             splits: 0,
             parents: None,
             divided_by: None,
-            attempts: BTreeMap::new(),
-            tries: BTreeMap::new(),
+            attempts: OrderedMap::new(),
+            tries: OrderedMap::new(),
             counts: Counts::default(),
             pipelines: None,
             has_run_out: false,
@@ -203,7 +203,7 @@ impl Logs {
     pub(crate) fn check_stored_cut(
         &self,
         cut: &StoredCut,
-        snapshots: &BTreeMap<PartitionId, u64>,
+        snapshots: &OrderedMap<PartitionId, u64>,
     ) -> laws::CheckResult {
         self.attempts.iter().try_for_each(|(id, attempt)| {
             let has_run_by =
@@ -260,7 +260,7 @@ impl Logs {
         }
         let mut granted: Vec<_> = before.iter().filter(|hold| hold.granted_ms.is_some()).collect();
         self.counts.shared_slots += u64::from(partition.has_shared_slot());
-        let mut ids: BTreeSet<_> = before.iter().chain(&partition.holds).map(|hold| hold.attempt).collect();
+        let mut ids: OrderedSet<_> = before.iter().chain(&partition.holds).map(|hold| hold.attempt).collect();
         for (op, answer) in ops.iter().zip(&answers).filter(|(op, _)| op.kind == OpKind::Command) {
             match (step_of(op.body), answer) {
                 (None, None) => self.counts.waiting_writes += 1,
@@ -507,7 +507,7 @@ impl Partition {
 
     fn has_shared_slot(&self) -> bool {
         let granted = self.holds.iter().filter(|hold| hold.granted_ms.is_some());
-        let mut slots = BTreeSet::new();
+        let mut slots = OrderedSet::new();
         granted.flat_map(laws::held_slots).any(|slot| !slots.insert(slot))
     }
 

@@ -6,9 +6,9 @@
 use super::TAGS;
 use super::request::Action;
 use crate::laws::{CheckResult, nothing_returns, one_moment};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::reply::Value;
 use ringfort_testing::Rng;
-use std::collections::BTreeMap;
 
 /// Requests for one set, of which the first creates it.
 const REQUESTS_PER_SET: usize = 6;
@@ -32,7 +32,7 @@ struct Known {
 
 /// What the replies have shown of the keys.
 #[derive(Debug, Default)]
-pub(super) struct Expiries(BTreeMap<usize, Known>);
+pub(super) struct Expiries(OrderedMap<usize, Known>);
 
 impl Expiries {
     /// Checks the replies to one request, which was sent at `invoked` and is answered `now`.

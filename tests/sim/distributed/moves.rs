@@ -6,9 +6,9 @@
 use super::history::{number, numbers};
 use super::{TAGS, Tags};
 use crate::laws;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::reply::Value;
 use ringfort_testing::Rng;
-use std::collections::BTreeMap;
 
 /// The hash tag of each key of a pool, counted from the pool's first one.
 const PLACES: [usize; 3] = [0, 1, 3];
@@ -153,9 +153,9 @@ impl Pools {
 #[derive(Debug, Default)]
 struct Known {
     /// When the first reply showed that each element had been added.
-    added: BTreeMap<usize, u64>,
+    added: OrderedMap<usize, u64>,
     /// When the pop of each element was answered.
-    popped: BTreeMap<usize, u64>,
+    popped: OrderedMap<usize, u64>,
     /// Pops that are unanswered, or whose outcome is unknown.
     open_pops: usize,
 }
@@ -166,7 +166,7 @@ pub(super) struct View {
     invoked: u64,
     answered: u64,
     /// Where the request has left each element that it has moved; `None` if it has popped the element.
-    left: BTreeMap<(Pool, usize), Option<usize>>,
+    left: OrderedMap<(Pool, usize), Option<usize>>,
     /// Each element that the current census has found, with its place.
     found: Vec<(usize, usize)>,
 }
@@ -180,7 +180,7 @@ impl View {
 /// Checks the replies to the commands on pools.
 #[derive(Debug, Default)]
 pub(crate) struct Elements {
-    pools: BTreeMap<Pool, Known>,
+    pools: OrderedMap<Pool, Known>,
     /// Moves that have found their element.
     pub(crate) moves: u64,
     /// Calls of KEYS that have found their key.

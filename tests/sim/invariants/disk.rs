@@ -6,11 +6,11 @@ use ringfort_engine::log::{LastStop, Log, LogOptions, Recovered, stored_id};
 use ringfort_engine::shard::raft::Message;
 use ringfort_engine::shard::raft::Promise;
 use ringfort_engine::worker::Core;
+use ringfort_ordered::OrderedMap;
 use ringfort_testing::MemDisk;
 use ringfort_wire::frame::{self, Reader};
 use ringfort_wire::hello::Channel;
 use ringfort_wire::{FrameKind, GroupId};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// One batch of Raft messages in this many is checked against the disk, because each check reads a whole log.
@@ -30,7 +30,7 @@ impl Invariants {
         if !self.promising.is_multiple_of(PROMISE_EVERY) {
             return Ok(());
         }
-        let mut images: [Option<BTreeMap<u16, Recovered>>; 2] = [None, None];
+        let mut images: [Option<OrderedMap<u16, Recovered>>; 2] = [None, None];
         for mut rest in batches {
             while let Ok(Some(f)) = frame::next(rest, Channel::Raft) {
                 rest = &rest[f.consumed..];
@@ -70,7 +70,7 @@ impl Invariants {
 
 /// Returns what a restart would recover in the worst case that the durability mode allows: only synced data if
 /// `needs_sync`, otherwise everything written.
-pub(crate) fn recover(disk: &MemDisk, needs_sync: bool) -> Result<BTreeMap<u16, Recovered>, String> {
+pub(crate) fn recover(disk: &MemDisk, needs_sync: bool) -> Result<OrderedMap<u16, Recovered>, String> {
     let (image, last_stop) =
         if needs_sync { (disk.synced(), LastStop::Machine) } else { (disk.written(), LastStop::Process) };
     let options = LogOptions { last_stop, ..LogOptions::default() };

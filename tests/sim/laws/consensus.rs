@@ -4,7 +4,7 @@ use super::{CheckResult, View, require};
 use ringfort_engine::log::{LogEntry, Recovered};
 use ringfort_engine::shard::membership::{Change, Membership};
 use ringfort_engine::shard::raft::Promise;
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 
 /// At most one replica leads a group in each term. `first` is the first replica that was seen to lead in `v`'s term.
 ///
@@ -149,7 +149,7 @@ pub(super) fn term_in(disk: &Recovered, index: u64) -> Option<u64> {
 ///
 /// # Errors
 /// There is no such majority.
-pub(crate) fn commit_quorum(members: &Membership, held: &BTreeMap<u64, u64>, commit: u64) -> CheckResult {
+pub(crate) fn commit_quorum(members: &Membership, held: &OrderedMap<u64, u64>, commit: u64) -> CheckResult {
     let has_majority = |voters: &[u64]| {
         let holds = |id: &&u64| held.get(id).is_some_and(|&index| commit <= index);
         voters.is_empty() || voters.iter().filter(holds).count() * 2 > voters.len()
@@ -272,7 +272,7 @@ mod tests {
 
     #[test]
     fn commit_quorum_refuses_a_minority_of_either_configuration() {
-        let held = |pairs: &[(u64, u64)]| pairs.iter().copied().collect::<BTreeMap<_, _>>();
+        let held = |pairs: &[(u64, u64)]| pairs.iter().copied().collect::<OrderedMap<_, _>>();
         let simple = Membership::founded(&[1, 2, 3]);
         let joint = Membership { outgoing: vec![1, 2, 3], ..Membership::founded(&[1, 4, 5]) };
         let wrong = [

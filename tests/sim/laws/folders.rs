@@ -1,13 +1,13 @@
 //! The invariants of data folders that were put back from a copy, or that are another cluster's.
 
 use super::{CheckResult, require};
-use std::collections::BTreeSet;
+use ringfort_ordered::OrderedSet;
 
 /// A partition's replica never runs again once its folder has gone back, because it may have forgotten votes and entries.
 ///
 /// # Errors
 /// The running `replica` is among those that were `forgotten`.
-pub(crate) fn no_forgotten_replica(replica: u64, forgotten: &BTreeSet<u64>) -> CheckResult {
+pub(crate) fn no_forgotten_replica(replica: u64, forgotten: &OrderedSet<u64>) -> CheckResult {
     require("a replica that has gone back never runs", !forgotten.contains(&replica), || {
         format!("replica {replica} runs, although its folder was put back")
     })

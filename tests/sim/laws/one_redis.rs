@@ -5,8 +5,8 @@
 //! unknown outcome fits only where it has taken effect.
 
 use super::{CheckResult, require};
+use ringfort_ordered::OrderedSet;
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 
 /// Number of keys. Each holds a positive number, and a missing key counts as 0.
 pub(crate) const KEYS: usize = 6;
@@ -71,7 +71,7 @@ pub(crate) fn one_redis(chains: &[Chain], histories: &KeyHistories) -> CheckResu
     let limits = chains.iter().map(|chain| limits_of(chain, histories)).collect();
     let search = Search { chains, histories, limits };
     let start = State { placed: vec![0; chains.len()], changes: [0; KEYS] };
-    let (mut furthest, mut stack, mut seen) = (start.clone(), vec![start], BTreeSet::new());
+    let (mut furthest, mut stack, mut seen) = (start.clone(), vec![start], OrderedSet::new());
     while let Some(mut state) = stack.pop().filter(|_| seen.len() < STATES_MAX) {
         search.place_reads(&mut state);
         if search.is_complete(&state) {

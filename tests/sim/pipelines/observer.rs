@@ -6,12 +6,12 @@ use crate::distributed::logs::RequestId;
 use crate::laws::one_redis::KeyHistories;
 use crate::laws::{CheckResult, quiet_means_current};
 use ringfort_engine::shard::machine::PartitionMachine;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::{Command, Effects, parse_i64};
 use ringfort_wire::Version;
 use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::request::CommandBody;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// A read that has asked for its version, as it has arrived at a node.
 #[derive(Debug)]
@@ -28,9 +28,9 @@ pub(crate) struct Observer {
     database: u8,
     pub(crate) histories: KeyHistories,
     /// The parts of each unanswered request. Those of other workloads are `None`.
-    reads: BTreeMap<RequestId, Vec<Option<VersionedRead>>>,
+    reads: OrderedMap<RequestId, Vec<Option<VersionedRead>>>,
     /// The reads that have been answered, among those that only one request sends.
-    answered: BTreeSet<Vec<u8>>,
+    answered: OrderedSet<Vec<u8>>,
     pub(crate) counts: PipelineCounts,
 }
 
@@ -39,8 +39,8 @@ impl Observer {
         Self {
             database,
             histories: std::array::from_fn(|_| vec![0]),
-            reads: BTreeMap::new(),
-            answered: BTreeSet::new(),
+            reads: OrderedMap::new(),
+            answered: OrderedSet::new(),
             counts: PipelineCounts::default(),
         }
     }

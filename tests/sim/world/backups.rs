@@ -12,12 +12,12 @@ use crate::distributed::logs::Logs;
 use crate::laws;
 use crate::options::SECOND;
 use ringfort_engine::shard::backup::{Probe, Replay, is_cut};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::reply::Value;
 use ringfort_ring::PartitionId;
 use ringfort_wire::GroupId;
 use ringfort_wire::backup::Request;
 use ringfort_wire::map::split::with_splits;
-use std::collections::BTreeMap;
 
 /// The lowest seed with backups. The default seeds of other tests are lower.
 pub(crate) const BACKUP_SEEDS: u64 = 2000;
@@ -39,7 +39,7 @@ pub(super) struct Backups {
     splits: u8,
     running: Option<Backup>,
     /// The connections, by partition.
-    connections: BTreeMap<u16, LocalClient>,
+    connections: OrderedMap<u16, LocalClient>,
 }
 
 struct Backup {
@@ -50,7 +50,7 @@ struct Backup {
 }
 
 enum Stage {
-    Cutting { round: u32, previous: Vec<Probe>, probes: BTreeMap<u16, Probe> },
+    Cutting { round: u32, previous: Vec<Probe>, probes: OrderedMap<u16, Probe> },
     Reading(Box<Reading>),
 }
 
@@ -103,7 +103,7 @@ impl World {
     fn start_backup(&mut self) -> Backup {
         self.backups.splits = self.splits();
         self.backups.started += 1;
-        let stage = Stage::Cutting { round: 0, previous: Vec::new(), probes: BTreeMap::new() };
+        let stage = Stage::Cutting { round: 0, previous: Vec::new(), probes: OrderedMap::new() };
         let committed =
             (0..self.backup_logs().count().get()).map(|p| self.backup_logs().index(PartitionId(p))).collect();
         Backup { ends_at: self.now + BACKUP_US, committed, stage }
@@ -115,7 +115,7 @@ impl World {
         committed: &[u64],
         round: u32,
         previous: Vec<Probe>,
-        mut probes: BTreeMap<u16, Probe>,
+        mut probes: OrderedMap<u16, Probe>,
     ) -> Result<Option<Stage>, String> {
         for p in 0..self.backup_logs().count().get() {
             if self.backups.connections.contains_key(&p) {
@@ -132,7 +132,7 @@ impl World {
         }
         let probes: Vec<_> = probes.into_values().collect();
         if !is_cut(&previous, &probes) {
-            let next = Stage::Cutting { round: round + 1, previous: probes, probes: BTreeMap::new() };
+            let next = Stage::Cutting { round: round + 1, previous: probes, probes: OrderedMap::new() };
             return Ok((round + 1 < ROUNDS.1).then_some(next));
         }
         let indexes: Vec<_> = probes.iter().map(|probe| probe.index).collect();

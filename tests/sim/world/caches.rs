@@ -7,8 +7,9 @@
 use super::local_clients::LocalClient;
 use super::{Event, World};
 use crate::options::{SECOND, UPGRADE_SEEDS};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::reply::Value;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// Remainder and modulus of the seeds that run this workload.
 pub(crate) const CACHE_SEEDS: (u64, u64) = (11, 13);
@@ -63,9 +64,9 @@ struct CachingClient {
     local: LocalClient,
     unanswered: VecDeque<Asked>,
     /// For each cached key, a time by which the cached value had been written.
-    cache: BTreeMap<usize, u64>,
+    cache: OrderedMap<usize, u64>,
     /// The events received: an expiring key's number, and whether the event was its removal and not its SET.
-    received: BTreeSet<(usize, bool)>,
+    received: OrderedSet<(usize, bool)>,
     /// Number of the first expiring key that was set after this client subscribed.
     first: usize,
 }
@@ -155,8 +156,8 @@ impl World {
         Some(CachingClient {
             local,
             unanswered,
-            cache: BTreeMap::new(),
-            received: BTreeSet::new(),
+            cache: OrderedMap::new(),
+            received: OrderedSet::new(),
             first: usize::MAX,
         })
     }

@@ -9,8 +9,9 @@
 use super::local_clients::LocalClient;
 use super::{Event, World};
 use crate::options::{SECOND, has_memory_limit};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::reply::Value;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// Remainder and modulus of the seeds that run this workload.
 pub(crate) const CHANNEL_SEEDS: (u64, u64) = (5, 13);
@@ -49,12 +50,12 @@ struct Subscriber {
     /// Number of the first message published after the subscription was confirmed.
     first: Option<usize>,
     /// Messages already received or skipped, each with the error text to use if it arrives later.
-    passed: BTreeMap<usize, &'static str>,
+    passed: OrderedMap<usize, &'static str>,
     /// For each channel, the send time of the newest message received.
     newest_us: [u64; CHANNELS],
     /// Among the messages that are ordered over all channels: the number of the last one received from each connection,
     /// and the send time of the newest one received.
-    last_ordered: BTreeMap<LocalClient, usize>,
+    last_ordered: OrderedMap<LocalClient, usize>,
     newest_ordered_us: u64,
 }
 
@@ -146,9 +147,9 @@ impl World {
         Some(Subscriber {
             local,
             first: None,
-            passed: BTreeMap::new(),
+            passed: OrderedMap::new(),
             newest_us: [0; CHANNELS],
-            last_ordered: BTreeMap::new(),
+            last_ordered: OrderedMap::new(),
             newest_ordered_us: 0,
         })
     }

@@ -24,6 +24,7 @@ use crate::node::{Clocks, Death};
 use crate::options::{Options, SECOND};
 use losses::Losses;
 use reader::{Contents, DATABASE, Reader};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::{Value, write_command};
 use ringfort_testing::{MemDisk, Rng};
 use ringfort_transfer::feed::core::{
@@ -32,7 +33,6 @@ use ringfort_transfer::feed::core::{
 use ringfort_wire::ClusterMap;
 use ringfort_wire::feed::{Cursor, HAS_FEED, Position, Request};
 use ringfort_wire::following::{Change, Fence, FenceStep};
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const BACKLOG_BYTES: u64 = 256 << 10;
@@ -52,14 +52,14 @@ pub(super) struct FeedHost {
     process: Option<Process>,
     reader: Option<Reader>,
     /// The unanswered writes, by their number.
-    writers: BTreeMap<u64, LocalClient>,
+    writers: OrderedMap<u64, LocalClient>,
     writes: u64,
-    acknowledged: BTreeSet<u64>,
+    acknowledged: OrderedSet<u64>,
     cut_over: CutOver,
     /// When the other workloads had ended.
     cut_over_at: Option<u64>,
     /// The ids of the fences so far. Each is the version that its owner has read.
-    fences: BTreeSet<u32>,
+    fences: OrderedSet<u32>,
     losses: Losses,
     has_planned_stops: bool,
     /// Whether the feed's machine has lost its power since the last batch.
@@ -72,7 +72,7 @@ struct Process {
     durable: Checkpoint,
     unwritten: Option<Batch>,
     /// By node and worker.
-    links: BTreeMap<(usize, u16), Link>,
+    links: OrderedMap<(usize, u16), Link>,
     copy: CopyStep,
     has_small_queues: bool,
 }
@@ -115,12 +115,12 @@ impl FeedHost {
             disk_copy: None,
             process: None,
             reader: None,
-            writers: BTreeMap::new(),
+            writers: OrderedMap::new(),
             writes: 0,
-            acknowledged: BTreeSet::new(),
+            acknowledged: OrderedSet::new(),
             cut_over: CutOver::NotBegun,
             cut_over_at: None,
-            fences: BTreeSet::new(),
+            fences: OrderedSet::new(),
             losses: Losses::default(),
             has_crashed: false,
         }))
@@ -199,7 +199,7 @@ impl FeedHost {
             backlog,
             durable,
             unwritten: None,
-            links: BTreeMap::new(),
+            links: OrderedMap::new(),
             copy: CopyStep::Idle,
             has_small_queues,
         };
@@ -306,7 +306,8 @@ impl FeedHost {
         }
         let following = feed.map().following().clone();
         let logs = world.logs();
-        let applied: BTreeSet<_> = logs.count().iter().map(|p| logs.machine(p).following_version()).collect();
+        let applied: OrderedSet<_> =
+            logs.count().iter().map(|p| logs.machine(p).following_version()).collect();
         let holds = |fence: &Fence| applied.iter().eq([&fence.version]);
         if let Some(fence) = following.fence() {
             self.disturb_fence(world, fence)?;

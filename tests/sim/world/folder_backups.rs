@@ -6,8 +6,8 @@ use super::World;
 use crate::laws;
 use ringfort_engine::log::LastStop;
 use ringfort_engine::shard::backup::{LogPlace, StoredLog, StoredPartitions, StoredReplica};
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::GroupId;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl World {
@@ -28,7 +28,7 @@ impl World {
         };
         let logs = self.nodes[node].workers.iter().map(open).collect::<Vec<_>>();
         let (mut partitions, mut snapshots) =
-            (StoredPartitions::new(count, self.map.implied_tags().clone()), BTreeMap::new());
+            (StoredPartitions::new(count, self.map.implied_tags().clone()), OrderedMap::new());
         // With `--until` and any clocks, each log may end anywhere.
         let is_rewound = self.rng.one_in(3);
         for partition in count.iter() {

@@ -4,8 +4,8 @@ use super::{Event, World};
 use crate::node::{Death, Node};
 use crate::options::SECOND;
 use crate::settings;
+use ringfort_ordered::OrderedSet;
 use ringfort_wire::{ClusterMap, MetaChange};
-use std::collections::BTreeSet;
 
 /// Longest time between two of a node's requests for a newer map.
 pub(super) const MAP_EVERY_US: u64 = SECOND;
@@ -139,7 +139,8 @@ impl World {
             && map.all_groups().all(|(group, _)| self.keeps_voters(group, &|other| other == id))
             && map.all_groups().all(|(_, group)| {
                 let proven = group.replicas.iter().filter(|replica| !group.is_unproven(replica.id));
-                let voters: BTreeSet<_> = proven.chain(&group.leaving).map(|replica| &replica.node).collect();
+                let voters: OrderedSet<_> =
+                    proven.chain(&group.leaving).map(|replica| &replica.node).collect();
                 let is_spared =
                     group.replicas.len() > 2 && voters.iter().filter(|voter| **voter != id).count() > 1;
                 group.lost.is_empty() && !group.is_recovering() && is_spared

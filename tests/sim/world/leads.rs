@@ -5,11 +5,11 @@ use super::World;
 use crate::net::{Host, Use};
 use crate::options::SECOND;
 use ringfort_engine::worker::{View, worker_of};
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::PartitionId;
 use ringfort_session::Host as _;
 use ringfort_wire::GroupId;
 use ringfort_wire::leads::LeaderTerm;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Time between two checks of which leaders the hosts know.
@@ -18,10 +18,10 @@ const CHECK_US: u64 = 50_000;
 #[derive(Default)]
 pub(super) struct Knowledge {
     /// Each partition's latest leader term, and the node that leads in it.
-    latest: BTreeMap<PartitionId, (LeaderTerm, usize)>,
+    latest: OrderedMap<PartitionId, (LeaderTerm, usize)>,
     /// Since when a host has been unaware of a leader term, despite being connected. The key includes the connection's
     /// life.
-    wrong_since: BTreeMap<(Host, PartitionId, LeaderTerm, u64), u64>,
+    wrong_since: OrderedMap<(Host, PartitionId, LeaderTerm, u64), u64>,
     checks_at: u64,
 }
 
@@ -40,7 +40,7 @@ impl World {
         }
         self.knowledge.checks_at =
             self.now + if self.options.growth.is_empty() { CHECK_US } else { 2 * SECOND };
-        let mut wrong_since = BTreeMap::new();
+        let mut wrong_since = OrderedMap::new();
         for (&partition, &(leader_term, leader)) in &self.knowledge.latest {
             for host in 0..self.nodes.len() + self.proxies.len() {
                 let Some(life) = self.is_wrong_by(host, partition, leader) else { continue };

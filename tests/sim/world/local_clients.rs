@@ -3,10 +3,11 @@
 
 use super::World;
 use super::busy::BusyReplies;
+use ringfort_ordered::OrderedMap;
 use ringfort_proxy::ClientId;
 use ringfort_resp::reply::{Value, parse};
 use ringfort_session::clients::{Address, Clients};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// A connection to one process of a proxy or node. It does not survive a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,7 +18,7 @@ pub(super) enum LocalClient {
 
 #[derive(Default)]
 pub(super) struct LocalClients {
-    open: BTreeMap<LocalClient, Connection>,
+    open: OrderedMap<LocalClient, Connection>,
     pub(super) busy: BusyReplies,
 }
 

@@ -7,12 +7,12 @@
 use super::World;
 use crate::laws::current_read;
 use ringfort_engine::worker::Core;
+use ringfort_ordered::OrderedMap;
 use ringfort_proxy::LocalReplicas;
 use ringfort_resp::{Command, ReplyWriter, level};
 use ringfort_ring::{PartitionCount, Slot};
 use ringfort_session::{Args, ClientCommand, Slots};
 use ringfort_wire::GroupId;
-use std::collections::BTreeMap;
 
 /// The node in whose first worker the first proxy runs, in three runs of seven.
 fn host_node(seed: u64) -> Option<usize> {
@@ -29,7 +29,7 @@ pub(super) struct LocalBatches {
     life: u64,
     last_tag: u64,
     /// The proxy's tag and the reads of each batch, by the tag that the node has. That tag is never reused.
-    waiting: BTreeMap<u64, (u64, Vec<Arrival>)>,
+    waiting: OrderedMap<u64, (u64, Vec<Arrival>)>,
     /// The proxy's tags of the batches that the node will not answer.
     lost: Vec<u64>,
     open: Vec<Arrival>,

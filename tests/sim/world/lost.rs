@@ -15,10 +15,10 @@ use ringfort_cluster::meta::replace::can_lose;
 use ringfort_engine::log::LastStop;
 use ringfort_engine::shard::Machine;
 use ringfort_loadgen::linear::Op;
+use ringfort_ordered::OrderedMap;
 use ringfort_testing::{MemDisk, Rng};
 use ringfort_wire::map::LeaseStep;
 use ringfort_wire::{ClusterMap, GroupId, MetaChange};
-use std::collections::BTreeMap;
 
 /// The request number of the operator's changes.
 pub(super) const LOST: u64 = 1 << 47;
@@ -92,11 +92,11 @@ pub(super) fn adjust_map(options: &Options, map: &mut ClusterMap) {
 #[derive(Default)]
 pub(super) struct Losses {
     /// The latest incarnation that has started, by the number of splits and the group.
-    started: BTreeMap<(u8, GroupId), u32>,
+    started: OrderedMap<(u8, GroupId), u32>,
     /// The latest time that a fencing token can have stood for, by the same key.
-    token_ms: BTreeMap<(u8, GroupId), u64>,
+    token_ms: OrderedMap<(u8, GroupId), u64>,
     /// The writes of each key that may have been executed. A deletion has no value.
-    writes: BTreeMap<Key, Vec<(Option<u64>, Span)>>,
+    writes: OrderedMap<Key, Vec<(Option<u64>, Span)>>,
     hits: Vec<(Key, u64, Span)>,
     /// A node, and a copy of its stored map and its logs.
     copy: Option<(usize, ClusterMap, Vec<MemDisk>)>,

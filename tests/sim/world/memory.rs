@@ -13,8 +13,8 @@ use crate::laws;
 use crate::net::Use;
 use ringfort_engine::shard::Group;
 use ringfort_engine::worker::worker_of;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_wire::{GroupId, budget};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Most logical bytes by which one command of the workload grows a partition: a set of ten members that becomes large.
 const COMMAND_BYTES_MAX: u64 = 32 + 9 + 8 + 128 + 10 * 9;
@@ -39,14 +39,14 @@ struct NodeBudget {
     /// Until this time, a leader may not know the node's room.
     unknown_until: u64,
     /// For each partition, the last entry that may have been proposed without that knowledge.
-    unknown_entries: BTreeMap<GroupId, u64>,
+    unknown_entries: OrderedMap<GroupId, u64>,
     /// Bytes above the budget that the node gained while the law was suspended.
     tolerated_bytes: u64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Budgets {
-    sizes: BTreeMap<GroupId, Size>,
+    sizes: OrderedMap<GroupId, Size>,
     nodes: Vec<NodeBudget>,
     looks_at: u64,
     /// The number of splits that the ids in `sizes` and `nodes` refer to.
@@ -102,7 +102,7 @@ impl World {
         };
         let worker =
             |id: &GroupId| self.leader_of(*id).map(|(n, _)| (n, worker_of(*id, self.nodes[n].workers_len())));
-        let workers = budget.groups.iter().filter_map(worker).collect::<BTreeSet<_>>().len() as u64;
+        let workers = budget.groups.iter().filter_map(worker).collect::<OrderedSet<_>>().len() as u64;
         laws::within_budget(bytes - tolerated_bytes, budget.bytes, workers * COMMAND_BYTES_MAX)
             .map_err(|v| format!("n{}: {v}, beyond {tolerated_bytes} tolerated; {sizes:?}", node + 1))?;
         if budget::is_full(bytes, budget.bytes) {

@@ -77,6 +77,7 @@ use network::Late;
 use proxies::ProxyHost;
 use ringfort_cluster::config::Config;
 use ringfort_cluster::meta::form::first_map;
+use ringfort_ordered::OrderedMap;
 use ringfort_testing::Rng;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::settings::{
@@ -85,7 +86,7 @@ use ringfort_wire::settings::{
 };
 use snapshots::Transfer;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::BinaryHeap;
 
 /// A run with more events than this is assumed to be in an endless loop.
 const EVENTS_MAX: u64 = 4_000_000;
@@ -105,7 +106,7 @@ pub(crate) struct World {
     /// Events held back for each host until its pause ends.
     frozen: Vec<Vec<Event>>,
     /// Leftover bytes of broken connections that are still to be delivered.
-    late: BTreeMap<u64, Late>,
+    late: OrderedMap<u64, Late>,
     next_late: u64,
     clients: Vec<Client>,
     queues: queues::Queues,
@@ -135,7 +136,7 @@ pub(crate) struct World {
     invariants: Invariants,
     knowledge: leads::Knowledge,
     unanswered: requests::Unanswered,
-    transfers: BTreeMap<u64, Transfer>,
+    transfers: OrderedMap<u64, Transfer>,
     next_transfer: u64,
     next_change: u64,
     next_connection: u32,
@@ -143,7 +144,7 @@ pub(crate) struct World {
     is_healed: bool,
     healed_at: u64,
     /// Requests that must still be answered after the faults are healed, by client.
-    probes: BTreeMap<usize, Vec<Request>>,
+    probes: OrderedMap<usize, Vec<Request>>,
     is_settling: bool,
     /// Rounds of probes that were answered in the liveness mode.
     rounds: u32,
@@ -228,7 +229,7 @@ impl World {
             conns: Vec::new(),
             blocked: vec![vec![0; hosts]; hosts],
             frozen: vec![Vec::new(); hosts],
-            late: BTreeMap::new(),
+            late: OrderedMap::new(),
             next_late: 0,
             clients: Vec::new(),
             queues: Default::default(),
@@ -258,14 +259,14 @@ impl World {
             invariants,
             knowledge: leads::Knowledge::default(),
             unanswered: requests::Unanswered::new(),
-            transfers: BTreeMap::new(),
+            transfers: OrderedMap::new(),
             next_transfer: 0,
             next_change: 0,
             next_connection: 0,
             turns: 0,
             is_healed: false,
             healed_at: 0,
-            probes: BTreeMap::new(),
+            probes: OrderedMap::new(),
             is_settling: false,
             rounds: 0,
             last_wiped: None,
@@ -309,7 +310,7 @@ impl World {
                 life: 0,
                 paused_until: 0,
                 next_turn: u64::MAX,
-                conns: BTreeMap::new(),
+                conns: OrderedMap::new(),
                 known: Vec::new(),
                 local_batches: Default::default(),
             });

@@ -9,8 +9,9 @@ use super::World;
 use super::local_clients::LocalClient;
 use crate::laws::{commit_order, no_unnoticed_loss};
 use crate::options::SECOND;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::reply::Value;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// The counters. The first two share a slot.
 const KEYS: [&str; 4] = ["{numbered:a}:1", "{numbered:a}:2", "numbered:b", "numbered:c"];
@@ -43,9 +44,9 @@ pub(super) struct Numbered {
     writers: [Option<Writer>; WRITERS],
     readers: [Option<LocalClient>; READERS],
     /// The runs whose messages each subscriber has got, in that order.
-    received: BTreeMap<LocalClient, Vec<usize>>,
+    received: OrderedMap<LocalClient, Vec<usize>>,
     /// The first run that was sent after each subscriber's confirmation.
-    first_runs: BTreeMap<LocalClient, usize>,
+    first_runs: OrderedMap<LocalClient, usize>,
 }
 
 impl Numbered {
@@ -53,7 +54,7 @@ impl Numbered {
     pub(super) fn check(&self) -> Result<u64, String> {
         let mut checked = 0;
         for (reader, received) in &self.received {
-            let (mut last_values, mut last_runs) = ([0; KEYS.len()], BTreeMap::new());
+            let (mut last_values, mut last_runs) = ([0; KEYS.len()], OrderedMap::new());
             for (number, run) in received.iter().map(|n| (*n, &self.runs[*n])) {
                 for (&key, &value) in run.keys.iter().zip(&run.values) {
                     commit_order(KEYS[key], std::mem::replace(&mut last_values[key], value), value)
@@ -71,7 +72,7 @@ impl Numbered {
     /// Checks that a subscriber has a message for each value of a counter, from the lowest that it is owed to the highest known.
     fn check_complete(&self, reader: LocalClient) -> Result<(), String> {
         let Some(&first_run) = self.first_runs.get(&reader) else { return Ok(()) };
-        let received: BTreeSet<_> = self.received.get(&reader).into_iter().flatten().collect();
+        let received: OrderedSet<_> = self.received.get(&reader).into_iter().flatten().collect();
         for (key, name) in KEYS.iter().enumerate() {
             let value_in = |run: &Run| run.values.get(run.keys.iter().position(|own| *own == key)?).copied();
             let Some(lowest) = self.runs[first_run..].iter().filter_map(value_in).min() else { continue };

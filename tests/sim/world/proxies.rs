@@ -5,11 +5,11 @@ use super::local_clients::LocalClient;
 use super::{Event, World};
 use crate::client::Via;
 use crate::net::Use;
+use ringfort_ordered::OrderedMap;
 use ringfort_proxy::Proxy;
 use ringfort_session::clients::Clients;
 use ringfort_session::link::LinkId;
 use ringfort_wire::ClusterMap;
-use std::collections::BTreeMap;
 
 /// Longest wait of a proxy for its next turn.
 const PROXY_TURN_US: u64 = 20_000;
@@ -24,7 +24,7 @@ pub(super) struct ProxyHost {
     /// Time of the proxy's next turn. An earlier request replaces a later one.
     pub(super) next_turn: u64,
     /// The proxy's connection to each node and worker.
-    pub(super) conns: BTreeMap<(usize, u16), usize>,
+    pub(super) conns: OrderedMap<(usize, u16), usize>,
     /// The world's index of each node, in the core's order, which is that of first appearance in a map.
     pub(super) known: Vec<usize>,
     pub(super) local_batches: super::local_reads::LocalBatches,

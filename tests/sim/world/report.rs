@@ -5,7 +5,7 @@ use super::splits::SplitCounts;
 use crate::distributed::logs::Counts;
 use crate::options::{Fault, SECOND};
 use crate::pipelines::PipelineCounts;
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 
 /// A host's role in a replica move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +40,7 @@ pub(crate) struct Report {
     pub(crate) splits: SplitCounts,
     pub(crate) elections: u64,
     /// Faults drawn, by kind. Some have no effect, because there is nothing to break at that moment.
-    pub(crate) faults: BTreeMap<Fault, u64>,
+    pub(crate) faults: OrderedMap<Fault, u64>,
     pub(crate) snapshots: u64,
     pub(crate) restarts: u64,
     pub(crate) wipes: u64,
@@ -67,7 +67,7 @@ pub(crate) struct Report {
     /// Nodes that disappeared permanently.
     pub(crate) vanished: u64,
     /// Faults that hit a host during a membership change, by the host's role in it.
-    pub(crate) victims: BTreeMap<(Fault, Role), u64>,
+    pub(crate) victims: OrderedMap<(Fault, Role), u64>,
     /// Processes that were replaced by another version.
     pub(crate) installs: u64,
     /// Successful requests to raise the feature level to the newest.
@@ -83,9 +83,9 @@ pub(crate) struct Report {
     /// Times that two nodes together lost their power or their folders, or stayed broken.
     pub(crate) double_losses: u64,
     /// Changes of a partition's number of replicas, by the old and the new number.
-    pub(crate) resizes: BTreeMap<(usize, usize), u64>,
+    pub(crate) resizes: OrderedMap<(usize, usize), u64>,
     /// Power losses during changes of the durability, by step. The next field counts those that hit all nodes.
-    pub(crate) power_losses: BTreeMap<Step, u64>,
+    pub(crate) power_losses: OrderedMap<Step, u64>,
     pub(crate) blackouts: u64,
     /// Nodes that were killed for good while they led every group.
     pub(crate) sole_leaders_lost: u64,

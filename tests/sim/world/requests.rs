@@ -3,13 +3,13 @@
 use super::World;
 use crate::laws::answered_request;
 use crate::net::Use;
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::{FrameKind, Reply, Request, frame};
-use std::collections::BTreeMap;
 
 /// The arrival time of each unanswered request, by its connection, the life of that connection, and its id.
-pub(super) type Unanswered = BTreeMap<(usize, u64, u64), u64>;
+pub(super) type Unanswered = OrderedMap<(usize, u64, u64), u64>;
 
 impl World {
     /// Records the requests and replies in a packet that has arrived at either end of a connection.

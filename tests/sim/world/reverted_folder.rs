@@ -10,9 +10,9 @@ use crate::laws::{no_forgotten_replica, own_folder};
 use crate::node::{Death, Node};
 use crate::options::{FaultMix, Options, SECOND};
 use ringfort_cluster::folders::{FolderState, Progress, RepairStep, Survey, shares_an_address};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_testing::MemDisk;
 use ringfort_wire::{ClusterMap, GroupId, MetaAnswer, MetaChange};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The request number of the entry that the meta group commits without the waiting nodes.
 pub(super) const REVERTED_FOLDER: u64 = 1 << 49;
@@ -30,7 +30,7 @@ pub(crate) fn adjust(options: Options) -> Options {
 pub(super) struct RevertedFolders {
     copy: Option<FolderCopy>,
     /// The replicas of partitions whose folders have gone back.
-    forgotten: BTreeSet<u64>,
+    forgotten: OrderedSet<u64>,
     /// The map of the last entry that the meta group has committed for the waiting nodes.
     committed: Option<ClusterMap>,
     /// A node that has another cluster's folder, and the time at which it gets its own back.
@@ -123,7 +123,7 @@ impl World {
     }
 
     fn try_repair(&mut self, node: usize) -> Result<bool, String> {
-        let (mut states, mut map) = (BTreeMap::new(), self.nodes[node].kept.clone().unwrap());
+        let (mut states, mut map) = (OrderedMap::new(), self.nodes[node].kept.clone().unwrap());
         for (_, other) in
             self.nodes.iter().enumerate().filter(|(n, _)| *n == node || self.are_in_touch(node, *n))
         {

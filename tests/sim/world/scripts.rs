@@ -7,8 +7,8 @@ use crate::history::{Key, Outcome, Request};
 use crate::laws;
 use crate::options::{SECOND, has_memory_limit};
 use ringfort_lua::Sha;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::{Value, commands, write_command};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The setting `script-units`.
 pub(crate) const UNITS: u64 = 120_000;
@@ -34,8 +34,8 @@ enum Sent {
 #[derive(Debug, Default)]
 pub(crate) struct Scripts {
     /// Scripts in flight, by client and send time.
-    sent: BTreeMap<(usize, u64), Sent>,
-    kept: BTreeSet<(u64, Option<Key>)>,
+    sent: OrderedMap<(usize, u64), Sent>,
+    kept: OrderedSet<(u64, Option<Key>)>,
     /// EVALSHAs that succeeded.
     pub(crate) named_runs: u64,
     /// When a client should send an endless script. `endless` then records how long it ran, and the elections

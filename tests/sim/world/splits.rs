@@ -10,11 +10,11 @@ use crate::node::Node;
 use crate::options::{Fault, Options, SECOND};
 use ringfort_disk::Disk as _;
 use ringfort_engine::log::{parse_stored_id, stored_id};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::PartitionCount;
 use ringfort_testing::{MemDisk, Rng};
 use ringfort_wire::map::split::{SplitStep, parent_of};
 use ringfort_wire::{GroupId, MetaChange};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The request number of splits.
 pub(super) const SPLITS: u64 = 1 << 46;
@@ -64,7 +64,7 @@ pub(crate) struct SplitCounts {
     /// Writes of late proxies that the remains of a parent have reported as not executed.
     pub(crate) late_writes: u64,
     /// Nodes that were killed or lost their power, by their step.
-    pub(crate) deaths: BTreeMap<(Fault, Step), u64>,
+    pub(crate) deaths: OrderedMap<(Fault, Step), u64>,
 }
 
 impl SplitCounts {
@@ -212,7 +212,7 @@ impl World {
         // The check needs a copy of each partition, which cannot follow an empty restart.
         let Some(map) = node.map().filter(|_| !self.options.is_cache()) else { return Ok(()) };
         let (Some(parents), splits) = (map.parents(), map.splits()) else { return Ok(()) };
-        let (mut logs, mut snapshots) = (BTreeMap::new(), BTreeSet::new());
+        let (mut logs, mut snapshots) = (OrderedMap::new(), OrderedSet::new());
         for worker in &node.workers {
             logs.extend(recover(&worker.disk, true)?);
             snapshots.extend(snapshot_ids(&worker.disk.synced()));

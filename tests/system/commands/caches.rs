@@ -3,7 +3,7 @@
 use crate::support::client::{Client, encode_line, moved_to};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::eventually;
-use std::collections::BTreeSet;
+use ringfort_ordered::OrderedSet;
 
 const KEYS: usize = 60;
 const INVALIDATED: &str = ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n";
@@ -16,8 +16,8 @@ fn tracker(mut client: Client, options: &str) -> Client {
 }
 
 /// Reads `count` keyspace events, asserts that no key occurs twice, and returns the keys.
-fn heard(subscriber: &mut Client, count: usize) -> BTreeSet<String> {
-    let keys: BTreeSet<_> =
+fn heard(subscriber: &mut Client, count: usize) -> OrderedSet<String> {
+    let keys: OrderedSet<_> =
         (0..count).filter_map(|_| subscriber.reply().lines().last().map(str::to_owned)).collect();
     assert_eq!(keys.len(), count);
     keys
@@ -79,7 +79,7 @@ fn caches_are_invalidated_and_each_expiry_is_told_once_through_a_kill() {
         info.contains("tracking_clients:2\r\n") && info.contains("tracking_total_prefixes:1\r\n"),
         "{info}"
     );
-    let keys: BTreeSet<String> = (0..KEYS).map(|i| format!("e{i}")).collect();
+    let keys: OrderedSet<String> = (0..KEYS).map(|i| format!("e{i}")).collect();
     for (i, key) in keys.iter().enumerate() {
         assert_eq!(writer.call(&format!("SET {key} v PX {}", 1 + 10 * i)), "+OK\r\n");
     }

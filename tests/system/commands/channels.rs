@@ -3,7 +3,7 @@
 use crate::support::client::{Client, encode, moved_to};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::eventually;
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 
 const BURST: usize = 20;
 /// A channel in the last slot, so that one leader serves it for both PUBLISH and SPUBLISH.
@@ -155,7 +155,7 @@ fn publish_numbers(writers: &mut [Client], mut subscriber: Client) -> Result<(),
             };
             writer.send(commands.as_bytes()).expect("it is open");
         }
-        let mut commits = BTreeMap::new();
+        let mut commits = OrderedMap::new();
         for (w, writer) in writers.iter_mut().enumerate() {
             let reply = std::iter::repeat_with(|| writer.reply()).find(|reply| !reply.starts_with('+'));
             let number = reply.as_ref().and_then(|reply| reply.lines().nth(1)?[1..].parse::<u64>().ok());

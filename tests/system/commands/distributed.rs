@@ -3,7 +3,7 @@
 
 use crate::support::client::{Client, encode_line, wait_for_part};
 use crate::support::cluster::{Cluster, Options};
-use std::collections::BTreeSet;
+use ringfort_ordered::OrderedSet;
 
 const OK: &str = "+OK\r\n";
 
@@ -99,7 +99,7 @@ fn caches_are_invalidated(cluster: &Cluster) {
     assert_eq!(writer.exec(&format!("INCR {a}; INCR {b}; INCR {c}")), "*3\r\n:1\r\n:1\r\n:1\r\n");
     assert_eq!(heard(&mut reader, 3), sorted([&a, &b, &c]));
     // One broadcast may name several keys.
-    let mut missing = BTreeSet::from([a, b, c]);
+    let mut missing = OrderedSet::from([a, b, c]);
     while !missing.is_empty() {
         let push = broadcast.reply();
         missing.retain(|key| !push.lines().any(|line| line == key));

@@ -4,14 +4,14 @@ use crate::support::client::{Client, encode};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::tool::stdout_of;
 use crate::support::wait::{contains, eventually};
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::reply::Value;
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::process::Command;
 
 /// Writes 1,500 keys that are spread over the slots and 500 that share one slot, and returns them.
-fn fill(client: &mut Client) -> BTreeSet<String> {
-    let keys: BTreeSet<String> =
+fn fill(client: &mut Client) -> OrderedSet<String> {
+    let keys: OrderedSet<String> =
         (0..1500).map(|i| format!("key:{i}")).chain((0..500).map(|i| format!("{{t}}{i}"))).collect();
     let bytes: Vec<u8> = keys.iter().flat_map(|key| encode(&[b"SET", key.as_bytes(), b"v"])).collect();
     client.send(&bytes).expect("keys are sent");
@@ -72,14 +72,14 @@ fn keys_are_listed_through_the_proxy_and_on_the_nodes() {
     for options in ["", "COUNT 1", "COUNT 1000"] {
         let scanned = scan_all(&mut client, options, |_| ());
         assert_eq!(scanned.len(), keys.len(), "each key once: {options}");
-        assert_eq!(scanned.into_iter().collect::<BTreeSet<_>>(), keys);
+        assert_eq!(scanned.into_iter().collect::<OrderedSet<_>>(), keys);
     }
     assert_eq!(scan_all(&mut client, "MATCH {t}4?9 COUNT 100", |_| ()).len(), 10);
-    assert_eq!(texts(&client.value("KEYS *")).into_iter().collect::<BTreeSet<_>>(), keys);
+    assert_eq!(texts(&client.value("KEYS *")).into_iter().collect::<OrderedSet<_>>(), keys);
     let slot = ringfort_testing::slot_of(b"t").0;
     assert_eq!(client.call(&format!("CLUSTER COUNTKEYSINSLOT {slot}")), ":500\r\n");
     assert_eq!(client.call(&format!("CLUSTER GETKEYSINSLOT {slot} 1")), "*1\r\n$4\r\n{t}0\r\n");
-    let drawn: BTreeSet<_> = (0..100).map(|_| client.call("RANDOMKEY")).collect();
+    let drawn: OrderedSet<_> = (0..100).map(|_| client.call("RANDOMKEY")).collect();
     assert!(80 < drawn.len(), "of 100 keys drawn from 2000 only {} differ", drawn.len());
 
     // Each node lists the keys of the partitions that it leads, so together they list every key once.
@@ -89,7 +89,7 @@ fn keys_are_listed_through_the_proxy_and_on_the_nodes() {
         let mut node = cluster.node_client(n);
         let scanned = scan_all(&mut node, "COUNT 100", |_| ());
         let own = texts(&node.value("KEYS *"));
-        assert_eq!(scanned.iter().collect::<BTreeSet<_>>(), own.iter().collect::<BTreeSet<_>>());
+        assert_eq!(scanned.iter().collect::<OrderedSet<_>>(), own.iter().collect::<OrderedSet<_>>());
         let count = if n == leader { ":500\r\n" } else { ":0\r\n" };
         assert_eq!(node.call(&format!("CLUSTER COUNTKEYSINSLOT {slot}")), count);
         let Value::Bulk(random) = node.value("RANDOMKEY") else { panic!("a node without keys") };
@@ -97,7 +97,7 @@ fn keys_are_listed_through_the_proxy_and_on_the_nodes() {
         listed.extend(scanned);
     }
     assert_eq!(listed.len(), keys.len());
-    assert_eq!(listed.into_iter().collect::<BTreeSet<_>>(), keys);
+    assert_eq!(listed.into_iter().collect::<OrderedSet<_>>(), keys);
     the_tools_of_redis_work(&cluster, keys.len());
     for database in [1, 16] {
         assert_eq!(client.call(&format!("SELECT {database}")), "+OK\r\n");
@@ -163,7 +163,7 @@ fn a_scan_survives_the_death_of_leaders() {
             }
         });
         assert!(is_killed);
-        assert_eq!(scanned.into_iter().collect::<BTreeSet<_>>(), keys, "each key that stayed");
+        assert_eq!(scanned.into_iter().collect::<OrderedSet<_>>(), keys, "each key that stayed");
         cluster.start_node(victim);
         cluster.wait_until_equal();
     }

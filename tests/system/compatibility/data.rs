@@ -7,11 +7,11 @@ use crate::support::cluster::{Cluster, Options, START};
 use crate::support::note::remove_note;
 use crate::support::tool::{ringfort, stdout_of};
 use crate::support::wait::{equals, eventually};
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::level;
 use ringfort_testing::TempFolder;
 use ringfort_wire::ClusterMap;
 use serde_json::Value as Json;
-use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
@@ -303,7 +303,7 @@ fn digests(cluster: &Cluster, n: usize) -> Result<Vec<String>, String> {
 }
 
 /// The lines of all files `tests/replay/*/digests`. Several releases record the same line.
-fn recorded_digests() -> BTreeSet<String> {
+fn recorded_digests() -> OrderedSet<String> {
     let releases = entries(&tests_folder().join("replay"));
     let read = |release: &PathBuf| fs::read_to_string(release.join("digests")).expect("the recorded digests");
     releases.iter().map(read).collect::<String>().lines().map(str::to_owned).collect()

@@ -9,7 +9,7 @@ mod reports;
 mod running;
 mod simulated;
 
-use std::collections::BTreeSet;
+use ringfort_ordered::OrderedSet;
 
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
@@ -65,7 +65,7 @@ fn command_lines_stay() {
 #[test]
 fn keys_of_the_config_file_stay() {
     let mut list = List::new("config_file");
-    let sections = BTreeSet::from_iter(keys().map(|key| key.section));
+    let sections = OrderedSet::from_iter(keys().map(|key| key.section));
     let empty: String = sections.iter().map(|section| format!("{section}\n")).collect();
     let missing = Config::parse(&empty, "x.toml").expect_err("some keys are required").to_string();
     for section in sections {

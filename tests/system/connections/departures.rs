@@ -3,12 +3,12 @@
 use crate::support::client::{Client, encode, encode_line, open_link, proxy_hello};
 use crate::support::cluster::{Cluster, Options, START, free_ports};
 use crate::support::wait::eventually;
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::{Command, Protocol};
 use ringfort_ring::PartitionCount;
 use ringfort_testing::slot_of;
 use ringfort_wire::hello::{Channel, Hello};
 use ringfort_wire::request::{CommandBody, Request, RequestKind};
-use std::collections::BTreeSet;
 use std::fs;
 use std::net::{Shutdown, SocketAddr};
 use std::time::Duration;
@@ -108,7 +108,7 @@ fn a_proxy_that_dies_with_much_unsent_is_forgotten() {
 }
 
 /// Returns the open sockets of a process, by their names in `/proc`.
-fn sockets(process: u32) -> BTreeSet<String> {
+fn sockets(process: u32) -> OrderedSet<String> {
     let files = fs::read_dir(format!("/proc/{process}/fd")).expect("it runs").flatten();
     let names = files.filter_map(|file| fs::read_link(file.path()).ok());
     names.map(|name| name.to_string_lossy().into_owned()).filter(|name| name.starts_with("socket:")).collect()
@@ -168,7 +168,7 @@ fn whoever_falls_silent_is_asked_whether_it_is_there() {
     }
     // Check the links from the other nodes, the standalone proxy and the embedded proxies. A socket with bytes in
     // flight shows another timer instead of the keepalive timer, so the results of several polls are combined.
-    let mut seen = BTreeSet::new();
+    let mut seen = OrderedSet::new();
     eventually("keepalive for links", NOTICED, || {
         let links = established(addresses.peer);
         seen.extend(links.iter().filter(|link| link.keepalive_s.is_some()).map(|link| link.remote));

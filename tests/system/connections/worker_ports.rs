@@ -3,8 +3,8 @@
 use crate::support::client::{Client, encode_line, moved_to};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::eventually;
+use ringfort_ordered::OrderedSet;
 use ringfort_testing::slot_of;
-use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
 
@@ -135,12 +135,12 @@ fn assert_masters(masters: &[SocketAddr]) {
     }
 }
 
-fn keys(reply: &str) -> BTreeSet<String> {
+fn keys(reply: &str) -> OrderedSet<String> {
     reply.lines().filter(|line| line.starts_with('k')).map(str::to_owned).collect()
 }
 
-fn scan(client: &mut Client) -> BTreeSet<String> {
-    let (mut found, mut cursor) = (BTreeSet::new(), "0".to_owned());
+fn scan(client: &mut Client) -> OrderedSet<String> {
+    let (mut found, mut cursor) = (OrderedSet::new(), "0".to_owned());
     loop {
         let reply = client.call(&format!("SCAN {cursor} COUNT 1000"));
         found.extend(keys(&reply));

@@ -13,7 +13,7 @@ use crate::support::contents::contents;
 use crate::support::process::Process;
 use crate::support::redis::Redis;
 use crate::support::wait::{contains, equals, eventually};
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -199,9 +199,9 @@ fn compare(kind: Kind, servers: &[SocketAddr], cluster: &Cluster, seed: u64) -> 
         _ => key,
     };
     eventually("equal data", START, || {
-        let theirs: BTreeMap<_, _> =
+        let theirs: OrderedMap<_, _> =
             servers.iter().flat_map(read).map(|(key, value)| (moved(key), value)).collect();
-        let ours: BTreeMap<_, _> = read(&cluster.proxy_address).collect();
+        let ours: OrderedMap<_, _> = read(&cluster.proxy_address).collect();
         match ours.keys().chain(theirs.keys()).find(|key| ours.get(*key) != theirs.get(*key)) {
             None => Ok(ours.len()),
             Some(key) => Err(format!(

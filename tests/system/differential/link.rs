@@ -4,11 +4,11 @@ use super::generator::{Comparison, Generator, UNSHARDED, VERSION, Words, shown};
 use super::{Target, connection};
 use crate::support::client::{Client, encode, moved_to};
 use crate::support::cluster::Cluster;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::Command;
 use ringfort_resp::commands::{self, CommandSpec};
 use ringfort_resp::reply::array_elements;
 use ringfort_testing::slot_of;
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 /// Number of hash tags, and so of slots, that one connection uses.
@@ -34,7 +34,7 @@ type Replies = Vec<Vec<u8>>;
 pub(crate) struct Counted {
     pub(crate) replies: u64,
     pub(crate) errors: u64,
-    pub(crate) names: BTreeSet<&'static str>,
+    pub(crate) names: OrderedSet<&'static str>,
     /// The name of each command that [spans slots](spans_slots).
     pub(crate) spanning: Vec<&'static str>,
 }
@@ -343,13 +343,13 @@ struct Ours {
     clients: Vec<Client>,
     addresses: Vec<SocketAddr>,
     /// The node that leads each slot, learned from MOVED.
-    leaders: BTreeMap<u16, usize>,
+    leaders: OrderedMap<u16, usize>,
 }
 
 impl Ours {
     fn connect(addresses: Vec<SocketAddr>) -> Self {
         let clients = addresses.iter().map(|address| Client::connect(*address)).collect();
-        Self { clients, addresses, leaders: BTreeMap::new() }
+        Self { clients, addresses, leaders: OrderedMap::new() }
     }
 
     /// Sends a pipeline and follows MOVED, keeping the order of the commands of each slot.
@@ -370,7 +370,7 @@ impl Ours {
                 replies[*i] = reply(&mut self.clients[endpoint], &all[*i]);
             }
             // After READONLY a follower answers reads. They are sent again, behind the redirected writes of their slot.
-            let mut moved = BTreeSet::new();
+            let mut moved = OrderedSet::new();
             open.retain(|i| {
                 let is_moved = replies[*i].starts_with(b"-MOVED");
                 moved.extend(slots[*i].filter(|_| is_moved));

@@ -30,9 +30,9 @@ use crate::support::cluster::{Cluster, Options, START};
 use crate::support::redis::Redis;
 use crate::support::wait::{contains, eventually};
 use link::{Counted, Disturbed, Link};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::{Scope, commands};
 use ringfort_testing::generator;
-use std::collections::{BTreeMap, BTreeSet};
 use transactions::Others;
 
 /// Default number of commands in a long run; `COMMANDS` overrides it.
@@ -199,9 +199,9 @@ struct Run {
     compared: u64,
     errors: u64,
     disturbed: u32,
-    names: BTreeSet<&'static str>,
+    names: OrderedSet<&'static str>,
     /// How often each command had keys in several slots that it needs at once.
-    spanning: BTreeMap<&'static str, u64>,
+    spanning: OrderedMap<&'static str, u64>,
     _redis: Redis,
 }
 

@@ -11,8 +11,8 @@ use crate::support::cluster::{ACKNOWLEDGED_MIN, Cluster, Options, START, assert_
 use crate::support::wait::eventually;
 use ringfort_engine::failpoint::Point;
 use ringfort_loadgen::check;
+use ringfort_ordered::OrderedSet;
 use ringfort_testing::short_or_long;
-use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::process::ExitStatusExt as _;
 use std::sync::Arc;
@@ -288,7 +288,7 @@ pub(crate) fn wait_for_snapshots(cluster: &Cluster, n: usize) {
         let folder = cluster.node_folder(n).join("logs-1/worker-0");
         let names = fs::read_dir(folder).map_err(|error| error.to_string())?.flatten();
         let names = names.map(|entry| entry.file_name().to_string_lossy().into_owned());
-        let groups: BTreeSet<String> = names
+        let groups: OrderedSet<String> = names
             .filter(|name| name.ends_with(".snap"))
             .filter_map(|name| name.split('-').nth(1).map(str::to_owned))
             .collect();

@@ -4,8 +4,8 @@ use super::recovery::{assert_filled, fill, lose_folder};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
 use crate::support::wait::{equals, eventually};
+use ringfort_ordered::OrderedMap;
 use rustix::process::Signal;
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -49,7 +49,7 @@ fn remove_from_file(cluster: &Cluster, lost: &[usize]) {
     cluster.write_config(blocks.join("[[node]]"));
 }
 
-fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+fn files(folder: &Path) -> OrderedMap<PathBuf, Vec<u8>> {
     let paths = fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path());
     let read = |path: PathBuf| match path.is_dir() {
         true => files(&path),

@@ -8,7 +8,7 @@ use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options};
 use crate::support::wait::eventually;
 use ringfort_engine::clock::{Clock as _, SystemClock};
-use std::collections::{BTreeMap, BTreeSet};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use std::fs;
 use std::iter::Peekable;
 use std::path::{Path, PathBuf};
@@ -50,17 +50,17 @@ struct File {
 #[derive(Debug, Default, Clone)]
 struct Disk {
     files: Vec<File>,
-    names: BTreeMap<PathBuf, usize>,
-    durable: BTreeMap<PathBuf, usize>,
+    names: OrderedMap<PathBuf, usize>,
+    durable: OrderedMap<PathBuf, usize>,
     /// Syncs that have started but not finished, by their number in the journal.
-    syncs: BTreeMap<String, Sync>,
+    syncs: OrderedMap<String, Sync>,
 }
 
 /// What a sync makes durable when it finishes: the state of the file or folder when the sync started.
 #[derive(Debug, Clone)]
 enum Sync {
     File(usize, Vec<u8>),
-    Folder(BTreeMap<PathBuf, usize>),
+    Folder(OrderedMap<PathBuf, usize>),
 }
 
 fn bytes_of(hex: &str) -> Vec<u8> {
@@ -139,7 +139,7 @@ impl Disk {
 
     /// Writes the files that survive a power loss into the folder `to`. `from` is the original data folder.
     fn write(&self, from: &Path, to: &Path, unsynced: Unsynced) {
-        let folders: BTreeSet<_> =
+        let folders: OrderedSet<_> =
             self.names.keys().chain(self.durable.keys()).flat_map(|path| path.parent()).collect();
         let inner = |path: &Path| to.join(path.strip_prefix(from).expect("all is in the data folder"));
         folders.into_iter().for_each(|folder| fs::create_dir_all(inner(folder)).expect("a folder is made"));
@@ -149,8 +149,8 @@ impl Disk {
     }
 
     /// Returns, for each key, the last round whose value is in a synced file.
-    fn durable_rounds(&self) -> BTreeMap<usize, usize> {
-        let mut rounds: BTreeMap<usize, usize> = BTreeMap::new();
+    fn durable_rounds(&self) -> OrderedMap<usize, usize> {
+        let mut rounds: OrderedMap<usize, usize> = OrderedMap::new();
         // A snapshot is synced before it is renamed, and a start removes one that still has its temporary name.
         let is_final = |name: &Path| name.extension().is_none_or(|extension| extension != "tmp");
         for (_, data) in self.after(Unsynced::Lost).filter(|(name, _)| is_final(name)) {
@@ -169,7 +169,7 @@ impl Disk {
     }
 }
 
-fn in_folder(names: &BTreeMap<PathBuf, usize>, folder: &Path) -> BTreeMap<PathBuf, usize> {
+fn in_folder(names: &OrderedMap<PathBuf, usize>, folder: &Path) -> OrderedMap<PathBuf, usize> {
     names.iter().filter(|(name, _)| name.parent() == Some(folder)).map(|(n, f)| (n.clone(), *f)).collect()
 }
 
@@ -231,13 +231,13 @@ struct Moment<'a> {
     /// The writes that were acknowledged up to this moment, in order.
     acknowledged: &'a [Acknowledged],
     /// The last round of each key that is durable on any node.
-    durable: BTreeMap<usize, usize>,
+    durable: OrderedMap<usize, usize>,
 }
 
 impl<'a> Moment<'a> {
     fn new(disks: &[Disk], writes: &'a [Acknowledged]) -> Self {
         let (disks, at_us) = (disks.to_vec(), writes.last().expect("a write").at_us);
-        let mut durable: BTreeMap<usize, usize> = BTreeMap::new();
+        let mut durable: OrderedMap<usize, usize> = OrderedMap::new();
         for (key, round) in disks.iter().flat_map(Disk::durable_rounds) {
             let last = durable.entry(key).or_default();
             *last = round.max(*last);
@@ -251,7 +251,7 @@ impl<'a> Moment<'a> {
     }
 
     /// Returns the acknowledged writes, in order, that are newer than the given round of their key.
-    fn newer_than(&self, rounds: &BTreeMap<usize, usize>) -> Vec<&'a Acknowledged> {
+    fn newer_than(&self, rounds: &OrderedMap<usize, usize>) -> Vec<&'a Acknowledged> {
         let round = |write: &Acknowledged| rounds.get(&write.key).copied().unwrap_or(0);
         self.acknowledged.iter().filter(|write| round(write) < write.round).collect()
     }
@@ -308,7 +308,7 @@ impl Past {
         cluster: &mut Cluster,
         moment: &Moment<'_>,
         unsynced: [Unsynced; 3],
-    ) -> BTreeMap<usize, usize> {
+    ) -> OrderedMap<usize, usize> {
         cluster.data = cluster.folder.0.join(format!("at-{}", moment.at_us));
         for (n, unsynced) in unsynced.into_iter().enumerate() {
             moment.disks[n].write(&self.folders[n], &cluster.node_folder(n), unsynced);
@@ -323,15 +323,15 @@ impl Past {
 }
 
 /// Reads all keys that were written before `moment`, and returns the round of each value.
-fn rounds(cluster: &Cluster, moment: &Moment<'_>) -> BTreeMap<usize, usize> {
+fn rounds(cluster: &Cluster, moment: &Moment<'_>) -> OrderedMap<usize, usize> {
     let mut client = cluster.client();
     let mut read = |key| eventually("a reply", Duration::from_secs(20), || round_of(&mut client, key));
-    let keys: BTreeSet<usize> = moment.acknowledged.iter().map(|write| write.key).collect();
+    let keys: OrderedSet<usize> = moment.acknowledged.iter().map(|write| write.key).collect();
     keys.into_iter().map(|key| (key, read(key))).collect()
 }
 
 /// Ends a trial: asserts that the replicas agree, and that their data survives a kill of all nodes.
-fn finish(cluster: &mut Cluster, moment: &Moment<'_>, found: &BTreeMap<usize, usize>) {
+fn finish(cluster: &mut Cluster, moment: &Moment<'_>, found: &OrderedMap<usize, usize>) {
     cluster.wait_until_whole();
     cluster.wait_until_equal();
     cluster.wait_until_digests_are_equal();

@@ -9,9 +9,9 @@ use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
 use crate::support::tool::{ringfort, stdout_of, subcommand};
 use crate::support::wait::{equals, eventually};
+use ringfort_ordered::OrderedMap;
 use ringfort_rdb::{FileError, FileLimits, FileReader, Record, Value};
 use ringfort_testing::redis::Redis;
-use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::Path;
 use std::process::Stdio;
@@ -23,7 +23,7 @@ const ACCOUNTS: u32 = 24;
 /// The keys of a file, by database and name, and its libraries.
 #[derive(Default)]
 pub(crate) struct Content {
-    keys: BTreeMap<(u64, String), (Value, Option<u64>)>,
+    keys: OrderedMap<(u64, String), (Value, Option<u64>)>,
     libraries: Vec<Vec<u8>>,
 }
 
@@ -202,7 +202,7 @@ fn redis_opens_a_backup_with_every_type() {
         let Value::Hash(hash) = &Content::of(&file).keys[&(31, "timed".to_owned())].0 else {
             panic!("no hash")
         };
-        let expiries: BTreeMap<_, _> = hash.iter().map(|(field, _, expiry)| (field, expiry)).collect();
+        let expiries: OrderedMap<_, _> = hash.iter().map(|(field, _, expiry)| (field, expiry)).collect();
         assert_eq!(expiries, [(&b"a"[..], None), (b"b", Some(4_000_000_000_000))].into());
     }
 

@@ -2,7 +2,7 @@
 
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::{allowed, eventually};
-use std::collections::{BTreeMap, BTreeSet};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -36,8 +36,8 @@ pub(crate) struct Family {
 
 /// Parses Prometheus's text format strictly: each family must be declared once, by HELP and TYPE, and be followed by
 /// its samples.
-pub(crate) fn parse(text: &str) -> BTreeMap<String, Family> {
-    let mut families: BTreeMap<String, Family> = BTreeMap::new();
+pub(crate) fn parse(text: &str) -> OrderedMap<String, Family> {
+    let mut families: OrderedMap<String, Family> = OrderedMap::new();
     let mut current = String::new();
     for line in text.lines() {
         if let Some((name, help)) = line.strip_prefix("# HELP ").and_then(|rest| rest.split_once(' ')) {
@@ -67,7 +67,7 @@ pub(crate) fn parse(text: &str) -> BTreeMap<String, Family> {
 }
 
 /// Asserts that the metrics follow Prometheus's conventions for names, units and histograms.
-fn lint(families: &BTreeMap<String, Family>) {
+fn lint(families: &OrderedMap<String, Family>) {
     for (name, family) in families {
         let is_word = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_';
         assert!(name.starts_with("ringfort_") && name.bytes().all(is_word), "{name}");
@@ -100,7 +100,7 @@ fn lint(families: &BTreeMap<String, Family>) {
     }
 }
 
-fn value(families: &BTreeMap<String, Family>, series: &str) -> f64 {
+fn value(families: &OrderedMap<String, Family>, series: &str) -> f64 {
     let name = series.split('{').next().expect("there is a first");
     let samples =
         families.iter().filter(|(family, _)| name.starts_with(family.as_str())).flat_map(|(_, f)| &f.samples);
@@ -160,14 +160,14 @@ fn metrics_are_well_formed_documented_and_true() {
     assert!(value(&nodes[0], "ringfort_resident_memory_bytes") > 1e6);
     assert!(value(&nodes[0], "ringfort_log_sync_duration_seconds_count") > 0.0);
 
-    let mut told = BTreeSet::new();
+    let mut told = OrderedSet::new();
     for (name, family) in &nodes[0] {
         let by = if proxy.contains_key(name) { "node, proxy" } else { "node" };
         told.insert((name.clone(), family.kind.clone(), by.to_owned(), family.help.clone()));
     }
     assert!(proxy.keys().all(|name| nodes[0].contains_key(name)), "the proxy has metrics of its own");
     let rows = PAGE.lines().filter_map(|line| line.strip_prefix("| `ringfort_")?.strip_suffix(" |"));
-    let documented: BTreeSet<_> = rows
+    let documented: OrderedSet<_> = rows
         .map(|row| {
             let cells: Vec<_> = row.split(" | ").collect();
             let [name, kind, _, by, help] = cells[..] else { panic!("{row}") };

@@ -5,9 +5,9 @@ use crate::support::cluster::{Cluster, Options, START, free_ports};
 use crate::support::process::Process;
 use crate::support::tool::exits_with;
 use crate::support::wait::{contains, equals, eventually, starts_with};
+use ringfort_ordered::OrderedSet;
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 /// Starts a proxy that the cluster's file does not have.
@@ -37,7 +37,7 @@ fn wait_for_list(admin: &mut Client, line: &str, expected: &[i64]) {
         let lines = list.lines().filter(|line| line.contains(" name=hammer "));
         let ids: Vec<i64> =
             lines.filter_map(|line| line.strip_prefix("id=")?.split(' ').next()?.parse().ok()).collect();
-        equals((ids.len(), BTreeSet::from_iter(&ids)), (expected.len(), BTreeSet::from_iter(expected)))
+        equals((ids.len(), OrderedSet::from_iter(&ids)), (expected.len(), OrderedSet::from_iter(expected)))
     });
 }
 
@@ -61,7 +61,7 @@ fn the_clients_of_all_proxies_are_listed_and_disconnected() {
     eventually("a user", START, || equals(admin.call("ACL SETUSER batch on >secret ~* &* +@all"), "+OK\r\n"));
     let ports = [far, cluster.proxy_address, node.proxy, node.client];
     let (mut clients, ids): (Vec<_>, Vec<_>) = ports.map(batch_client).into_iter().unzip();
-    assert!(BTreeSet::from_iter(&ids).len() == 4 && ids.iter().all(|id| *id < 1 << 53), "{ids:?}");
+    assert!(OrderedSet::from_iter(&ids).len() == 4 && ids.iter().all(|id| *id < 1 << 53), "{ids:?}");
     wait_for_list(&mut admin, "CLIENT LIST", &ids[..3]);
     wait_for_list(&mut clients[2], &format!("CLIENT LIST ID 1 {}", ids[0]), &ids[..1]);
     wait_for_list(&mut clients[3], "CLIENT LIST", &ids[3..]);

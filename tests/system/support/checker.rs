@@ -3,8 +3,8 @@
 use super::cluster::Cluster;
 use super::wait::{DEADLINE, eventually, is_long_run};
 use ringfort_loadgen::check::{self, Report};
+use ringfort_ordered::OrderedMap;
 use ringfort_testing::short_or_long;
-use std::collections::BTreeMap;
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -76,7 +76,7 @@ impl Checker {
 
 /// Sums the highest applied index of each partition, over the nodes that answer.
 fn applied_entries(cluster: &Cluster) -> u64 {
-    let mut highest = BTreeMap::new();
+    let mut highest = OrderedMap::new();
     for node in (0..cluster.addresses.len()).filter_map(|n| cluster.node_json(n).ok()) {
         for group in node["groups"].as_array().into_iter().flatten() {
             let applied = highest.entry(group["partition"].as_u64()).or_insert(0);

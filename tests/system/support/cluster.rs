@@ -10,10 +10,10 @@ use super::tool::{stdout_of, subcommand};
 use super::wait::{eventually, starts_with};
 use ringfort_cluster::config::{Config, NodeConfig};
 use ringfort_loadgen::check::{self, Report};
+use ringfort_ordered::OrderedMap;
 use ringfort_testing::TempFolder;
 use rustix::process::Signal;
 use serde_json::Value as Json;
-use std::collections::BTreeMap;
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -720,7 +720,7 @@ fn led_of(node: &Json) -> Result<usize, String> {
 }
 
 /// Extracts the state of each partition's replica from a reply to `RINGFORT NODE`. Fails if one has unapplied entries.
-fn replicas(node: &Json) -> Result<BTreeMap<u64, Replica>, String> {
+fn replicas(node: &Json) -> Result<OrderedMap<u64, Replica>, String> {
     let groups = node["groups"].as_array().ok_or("no groups")?;
     let number = |group: &Json, key: &str| group[key].as_u64().ok_or_else(|| format!("no {key} in {group}"));
     let of_partition = groups.iter().filter(|group| !group["partition"].is_null());

@@ -1,7 +1,6 @@
 //! Reads all data of a server, in a form that is equal for Ringfort and for Redis.
 
-use std::collections::BTreeMap;
-
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::reply::{Value, parse};
 
 use super::client::{Client, encode};
@@ -27,8 +26,8 @@ fn text(reply: &Value) -> String {
 
 /// Reads all libraries, and all keys of the types that Ringfort has, with ordinary commands. Of a stream, only
 /// the fields of XINFO STREAM FULL count that `compared` names, and consumers without entries if it has `empty-consumers`.
-pub(crate) fn contents(client: &mut Client, compared: &str) -> BTreeMap<String, Vec<String>> {
-    let mut all = BTreeMap::new();
+pub(crate) fn contents(client: &mut Client, compared: &str) -> OrderedMap<String, Vec<String>> {
+    let mut all = OrderedMap::new();
     for library in elements(&call(client, "FUNCTION LIST", b"WITHCODE", &[])) {
         all.insert(format!("library {}", text(&elements(library)[1])), vec![text(&elements(library)[7])]);
     }

@@ -1,8 +1,8 @@
 //! Checks the manual against the code: config keys, defaults, settings and the values of limits.
 
 use super::*;
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::settings;
-use std::collections::BTreeMap;
 
 const CONFIGURATION: &str = include_str!("../../../../docs/reference/configuration.md");
 const LIMITS: &str = include_str!("../../../../docs/reference/limits.md");
@@ -122,8 +122,8 @@ fn defaults_are_those_of_the_page() {
 }
 
 /// Maps the name of each constant in the product's crates to the source text of its values.
-fn constants() -> BTreeMap<String, Vec<String>> {
-    let mut constants: BTreeMap<String, Vec<String>> = BTreeMap::new();
+fn constants() -> OrderedMap<String, Vec<String>> {
+    let mut constants: OrderedMap<String, Vec<String>> = OrderedMap::new();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let crates = [
         "src",

@@ -4,9 +4,9 @@
 use super::values::{as_switch, is_loopback, port, printable, string};
 use super::{NodeConfig, ProxyConfig};
 use anyhow::Context as _;
+use ringfort_ordered::OrderedMap;
 use ringfort_resolver::{LOOKUP_WAIT_MAX, resolver};
 use serde_json::{Value as Json, json};
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use toml::de::DeValue;
 
@@ -28,7 +28,7 @@ pub struct Hosts {
     pub(super) bind: Option<IpAddr>,
     /// The key `host` of a node, with an IPv6 address in brackets.
     pub(super) host: Option<String>,
-    by_key: BTreeMap<&'static str, String>,
+    by_key: OrderedMap<&'static str, String>,
 }
 
 impl Hosts {

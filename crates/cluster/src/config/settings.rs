@@ -2,8 +2,7 @@
 //!
 //! A new cluster forms with them. Later only `ringfort apply`, or saving the file under `ringfort up`, sets them.
 
-use std::collections::BTreeMap;
-
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::settings::{
     self, CLIENT_OUTPUT_BUFFER_LIMIT, Kind, MAXMEMORY, MAXMEMORY_POLICY, Meaning, PROTECTED_MODE,
     REQUIREPASS, Setting, meaning,
@@ -18,7 +17,7 @@ const NO_PASSWORDS: &str =
     "the file holds no password: use 'password_file' in [cluster], or `ringfort users`";
 
 /// Values by the names of their settings.
-pub type SettingValues = BTreeMap<String, String>;
+pub type SettingValues = OrderedMap<String, String>;
 
 /// The settings that a config file or a backup may have: all that can change, except the password and the older names.
 pub fn storable() -> impl Iterator<Item = &'static Setting> {

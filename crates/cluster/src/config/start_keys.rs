@@ -1,8 +1,8 @@
 //! The keys that a process reads only at its start, so that `ringfort plan` can tell which processes need a restart.
 
 use super::{Change, Config, Key, NodeConfig, keys};
+use ringfort_ordered::OrderedSet;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::path::{Path, absolute};
 use twox_hash::XxHash3_64;
 
@@ -15,7 +15,7 @@ struct StartKey {
     /// The section and the key, such as `[log] level`.
     name: String,
     /// A hash of each spelling of the value. Clients can read this, and should not find the paths of secrets listed.
-    hashes: BTreeSet<String>,
+    hashes: OrderedSet<String>,
 }
 
 impl StartKeys {
@@ -50,9 +50,9 @@ impl StartKeys {
     }
 
     /// Returns the keys that only one side has, or that have different values.
-    pub fn differences<'a>(&'a self, other: &'a Self) -> BTreeSet<&'a str> {
+    pub fn differences<'a>(&'a self, other: &'a Self) -> OrderedSet<&'a str> {
         let all = self.0.iter().chain(&other.0);
-        let mut names: BTreeSet<&str> =
+        let mut names: OrderedSet<&str> =
             all.filter(|key| !self.has(key) || !other.has(key)).map(|key| key.name.as_str()).collect();
         // A file may describe the same ports with and without such a key.
         let is_port =
@@ -72,7 +72,7 @@ impl StartKeys {
 
 /// Hashes an absolute path, its target, and its form relative to the config `file`. The operator's copy of that file may
 /// be in another folder, or on another machine.
-fn hashes_of_path(path: &Path, file: &Path) -> BTreeSet<String> {
+fn hashes_of_path(path: &Path, file: &Path) -> OrderedSet<String> {
     let relative = absolute(file).ok().and_then(|file| path.strip_prefix(file.parent()?).ok());
     let target = path.canonicalize().ok();
     let spellings = [Some(path), relative, target.as_deref()].into_iter().flatten();
@@ -107,7 +107,7 @@ sentinel = '127.0.0.1:10'\ntls_sentinel = '127.0.0.1:11'";
 
     #[test]
     fn the_keys_are_those_for_which_the_manual_asks_for_a_restart() {
-        let mut documented = BTreeSet::new();
+        let mut documented = OrderedSet::new();
         let mut section = "";
         for line in include_str!("../../../../docs/reference/configuration.md").lines() {
             let name = line.split('`').nth(1).unwrap_or_default();
@@ -118,7 +118,7 @@ sentinel = '127.0.0.1:10'\ntls_sentinel = '127.0.0.1:11'";
             }
         }
         let found = keys(ALL).into_iter().flat_map(|keys| keys.0).map(|key| key.name);
-        assert_eq!(found.collect::<BTreeSet<_>>(), documented);
+        assert_eq!(found.collect::<OrderedSet<_>>(), documented);
     }
 
     #[test]

@@ -1,15 +1,15 @@
 //! Keeps a node's advertised addresses up to date in the cluster map. Each node reports its own.
 
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::map::MapNode;
 use ringfort_wire::meta::{Addresses, MetaError};
 use ringfort_wire::{ClusterMap, MetaChange};
-use std::collections::BTreeMap;
 
 /// The entry of the map's settings in which nodes keep the table of their Sentinel ports. CONFIG does not know it.
 pub const SENTINELS: &str = "sentinels";
 
 /// Whether a [`MetaChange::Set`] only replaces the table of Sentinel ports.
-pub fn is_sentinel_report(pairs: &BTreeMap<String, String>) -> bool {
+pub fn is_sentinel_report(pairs: &OrderedMap<String, String>) -> bool {
     pairs.len() == 1 && pairs.contains_key(SENTINELS)
 }
 

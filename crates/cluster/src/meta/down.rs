@@ -18,10 +18,10 @@
 use super::moves::aim_of;
 use super::plan::{meta_replicas, placement_of};
 use super::split::needs_placement;
+use ringfort_ordered::OrderedSet;
 use ringfort_ring::room::Sizes;
 use ringfort_ring::{Move, NodeId, NodeSpec, Placement, ReplicaSet, place, place_by_shares};
 use ringfort_wire::{ClusterMap, Down, budget};
-use std::collections::BTreeSet;
 
 /// Whether liveness reports are needed: there is a spare node to move replicas to, a node is down and may return, or the
 /// children of a split have yet to be placed.
@@ -46,7 +46,7 @@ pub(crate) fn usable_nodes(
 
 /// Returns the write that records exactly the nodes in `down` as down, with the resulting placement. `None` if the map
 /// is up to date. `bytes` are the sizes of the partitions.
-pub fn down_change(map: &ClusterMap, down: &BTreeSet<NodeId>, bytes: &[u64]) -> Option<Down> {
+pub fn down_change(map: &ClusterMap, down: &OrderedSet<NodeId>, bytes: &[u64]) -> Option<Down> {
     let now = placement_of(map);
     let meta_now = aim_of(&map.meta);
     let are_children_due = needs_placement(map) && map.parents().is_none();
@@ -86,7 +86,7 @@ pub fn relief(map: &ClusterMap, bytes: &[u64]) -> Option<(Down, Move)> {
 /// Computes the placement of the partitions and of the meta group without the nodes in `down`. `None` if there is none.
 fn places(
     map: &ClusterMap,
-    down: &BTreeSet<NodeId>,
+    down: &OrderedSet<NodeId>,
     (now, meta_now): (&Placement, &ReplicaSet),
     bytes: &[u64],
 ) -> Option<(Placement, ReplicaSet)> {
@@ -134,7 +134,7 @@ mod tests {
     use crate::samples::sample_map;
     use ringfort_wire::map::MapNode;
 
-    fn ids(names: &[&str]) -> BTreeSet<NodeId> {
+    fn ids(names: &[&str]) -> OrderedSet<NodeId> {
         names.iter().map(|name| NodeId((*name).to_owned())).collect()
     }
 

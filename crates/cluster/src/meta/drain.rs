@@ -7,11 +7,11 @@
 //! (`leaders.rs`).
 
 use super::leaders::Tiers;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_wire::map::{MapGroup, MapReplica};
 use ringfort_wire::meta::MetaError;
 use ringfort_wire::{ClusterMap, GroupId};
-use std::collections::BTreeMap;
 
 /// Drains or undrains a node.
 ///
@@ -43,9 +43,9 @@ pub fn drain(map: &mut ClusterMap, node: &NodeId, is_drained: bool) -> Result<()
 pub(crate) fn deputize(map: &mut ClusterMap) -> bool {
     let tiers = Tiers::of(map);
     let ClusterMap { nodes, meta, groups, .. } = map;
-    let mut weights: BTreeMap<&NodeId, u64> = BTreeMap::new();
+    let mut weights: OrderedMap<&NodeId, u64> = OrderedMap::new();
     weights.extend(nodes.iter().map(|node| (&node.id, node.weight.max(1).into())));
-    let mut leads: BTreeMap<NodeId, u64> = BTreeMap::new();
+    let mut leads: OrderedMap<NodeId, u64> = OrderedMap::new();
     let (mut is_changed, mut open) = (false, Vec::new());
     // Drop deputies that are no longer needed or valid, and count the leaders that are already decided.
     for (id, group) in (0..).map(GroupId).zip(core::iter::once(meta).chain(groups)) {

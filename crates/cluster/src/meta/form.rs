@@ -234,7 +234,7 @@ mod tests {
         };
         assert_eq!((map.epoch, map.cluster_id, map.nodes[0].store_id), (1, 99, 7));
         assert_eq!(map.feature_level, level::OLDEST_SERVED, "that of the oldest version among them");
-        let ids: std::collections::BTreeSet<u64> =
+        let ids: ringfort_ordered::OrderedSet<u64> =
             map.all_groups().flat_map(|(_, g)| g.replicas.iter().map(|s| s.id)).collect();
         assert_eq!(ids.len(), 65 * 3, "replica ids are distinct");
         let n2 = NodeId("n2".into());

@@ -2,12 +2,12 @@
 //! often it is resent.
 
 use crate::sort;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::functions::{
     Action, Change, ChangeOutcome, FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, Library, TOO_LARGE,
 };
 use ringfort_wire::meta::MetaError;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of recent outcomes that the map keeps for detecting resent changes. A change is resent for only a few
 /// seconds, and mostly while no other change can be made.
@@ -47,9 +47,9 @@ pub fn change(map: &mut ClusterMap, change: &Change) -> Result<(), MetaError> {
 /// Returns the libraries after a change, or Redis's error text. A library whose code is unchanged keeps its version, so
 /// that no partition has to log it again.
 fn changed(present: &[Library], change: &Change, version: u64) -> Result<Vec<Library>, String> {
-    let mut staying = BTreeMap::new();
+    let mut staying = OrderedMap::new();
     staying.extend(present.iter().map(|library| (&library.name, library)));
-    let mut new = BTreeMap::new();
+    let mut new = OrderedMap::new();
     for library @ Library { name, .. } in &change.libraries {
         let old = staying.remove(name);
         let same = old.filter(|old| old.code == library.code);
@@ -76,7 +76,7 @@ fn changed(present: &[Library], change: &Change, version: u64) -> Result<Vec<Lib
 }
 
 fn check(libraries: &[Library]) -> Result<(), String> {
-    let mut names = BTreeSet::new();
+    let mut names = OrderedSet::new();
     for function in libraries.iter().flat_map(|library| &library.functions) {
         if !names.insert(function.name.to_ascii_lowercase()) {
             return Err(format!("ERR Function {} already exists", function.name));

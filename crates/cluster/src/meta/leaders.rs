@@ -10,11 +10,11 @@ use super::drain::deputize;
 use crate::config::leaders::LEADERS_AUTO;
 use crate::config::{NAME_BYTES_MAX, ZONE_BYTES_MAX};
 use crate::sort;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::{NodeId, NodeSpec, PartitionId};
 use ringfort_wire::map::MapGroup;
 use ringfort_wire::meta::MetaError;
 use ringfort_wire::{ClusterMap, GroupId};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// How much a replica is wanted as its group's leader. The least is wanted most.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,8 +69,8 @@ impl Succession {
 /// The tiers under one map.
 #[derive(Debug)]
 pub struct Tiers {
-    by_node: BTreeMap<NodeId, Tier>,
-    transferred: BTreeSet<u16>,
+    by_node: OrderedMap<NodeId, Tier>,
+    transferred: OrderedSet<u16>,
 }
 
 impl Tiers {
@@ -78,7 +78,7 @@ impl Tiers {
     pub fn of(map: &ClusterMap) -> Self {
         let preference = map.leader_preference();
         let members = map.members();
-        let mut by_node = BTreeMap::new();
+        let mut by_node = OrderedMap::new();
         for (at, (_, nodes)) in
             Succession::new(&preference.name, map.replicas, &members).entries.into_iter().enumerate()
         {

@@ -5,9 +5,9 @@
 //! nothing.
 
 use crate::config::LEADERS_AUTO;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::ClusterMap;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Share of a CPU, in percent, above which a worker has little room left for a burst or a snapshot.
 pub const BUSY_PERCENT: u8 = 70;
@@ -37,13 +37,13 @@ pub fn transfers<'a>(
     if map.change.is_some() || !["", LEADERS_AUTO].contains(&&*map.leader_preference().name) {
         return Vec::new();
     }
-    let mut rates: BTreeMap<(&NodeId, u16), u64> = BTreeMap::new();
+    let mut rates: OrderedMap<(&NodeId, u16), u64> = OrderedMap::new();
     let mut candidates = Vec::new();
     // A node that does not lead what it should is slow or has just come back, and no leader would hand over to it.
     let unfit = led.iter().filter_map(|(partition, leader, _)| {
         Some(map.groups.get(usize::from(partition.0))?.wanted_leader()).filter(|wanted| wanted != leader)
     });
-    let unfit: BTreeSet<&NodeId> = unfit.collect();
+    let unfit: OrderedSet<&NodeId> = unfit.collect();
     for &(partition, leader, rate) in led {
         let Some(from) = owner(leader, partition) else { continue };
         *rates.entry((leader, from.worker)).or_default() += rate;

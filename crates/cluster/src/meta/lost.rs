@@ -8,12 +8,12 @@
 //! - No partition restarts by itself while one of its nodes may serve without a lease.
 
 use super::{Change, moves, recover, successor};
+use ringfort_ordered::OrderedSet;
 use ringfort_ring::NodeId;
 use ringfort_wire::map::succession::{is_stopped, stop};
 use ringfort_wire::map::{LeaseStep, MapChange, MapGroup, NodeLeases};
 use ringfort_wire::meta::MetaError;
 use ringfort_wire::{ClusterMap, GroupId};
-use std::collections::BTreeSet;
 
 /// More epochs than a meta group is likely to have forgotten, and well below the [jump of a recovery](successor::JUMP).
 pub const FORGOTTEN_EPOCHS: u64 = 100_000;
@@ -127,7 +127,7 @@ pub(super) fn restart_partitions(map: &mut ClusterMap, at_ms: u64) {
         return set(map, false, at_ms);
     }
     let living = map.nodes.iter().filter(|node| !node.is_down && node.store_id != 0);
-    let living: BTreeSet<NodeId> = living.map(|node| node.id.clone()).collect();
+    let living: OrderedSet<NodeId> = living.map(|node| node.id.clone()).collect();
     let epoch = map.epoch + 1;
     for partition in 0..map.groups.len() {
         let group = &map.groups[partition];
@@ -160,7 +160,7 @@ pub fn restart_all(map: &ClusterMap, epoch_min: u64, now_ms: u64) -> Option<Chan
 }
 
 /// A moving partition is lost with either of its nodes, because the map does not show which of them vote.
-fn is_lost(group: &MapGroup, living: &BTreeSet<NodeId>) -> bool {
+fn is_lost(group: &MapGroup, living: &OrderedSet<NodeId>) -> bool {
     group.peers().any(|replica| !living.contains(&replica.node))
         || !group.lost.is_empty()
         || !group.asides.is_empty()

@@ -25,6 +25,7 @@ pub mod zones;
 
 pub use lost::{FORGOTTEN_EPOCHS, has_several_copies, reports_start_by_id, restart_all};
 
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Rules, level};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::entry::{Entry, OpKind};
@@ -35,7 +36,6 @@ use ringfort_wire::request::Status;
 use ringfort_wire::settings::{MAXMEMORY, REQUIREPASS};
 use ringfort_wire::{ClusterMap, MetaChange};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// Replaces the whole cluster map, provided that its epoch is still `expected_epoch`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -230,7 +230,7 @@ impl MetaMachine {
 
     /// Merges `pairs` into the settings. Names and values are not validated here, because versions that know different
     /// settings must still apply the entry identically.
-    fn set(&mut self, mut pairs: BTreeMap<String, String>, log_time_ms: u64) -> Result<(), MetaError> {
+    fn set(&mut self, mut pairs: OrderedMap<String, String>, log_time_ms: u64) -> Result<(), MetaError> {
         let map = self.map.as_mut().ok_or(MetaError::NotFormed)?;
         let sets_password = pairs.contains_key(REQUIREPASS);
         let maxmemory = map.rules().follows_nodes().then(|| pairs.remove(MAXMEMORY)).flatten();

@@ -30,11 +30,12 @@
 
 mod room;
 
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::{NodeId, ReplicaSet};
 use ringfort_wire::map::{MapChange, MapGroup, MapNode, MapReplica};
 use ringfort_wire::meta::{Apply, Down, Member, MetaError};
 use ringfort_wire::{ClusterMap, GroupId};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use super::plan::FORMER_NODES_MAX;
 use crate::sort;
@@ -212,7 +213,7 @@ fn begin_moves(map: &mut ClusterMap, epoch: u64) -> bool {
     let mut exchanges = Vec::new();
     let may_grow_in_steps = map.rules().recovers_without_lost_nodes();
     let nodes = map.nodes.iter().filter(|_| map.rules().exchanges_within_zones());
-    let mut zones = BTreeMap::new();
+    let mut zones = OrderedMap::new();
     zones.extend(nodes.map(|node| (node.id.clone(), node.zone.clone())));
     // Collect the possible next steps of settled groups, and redirect unsettled ones whose target has changed.
     for (at, group) in groups_mut(map).enumerate() {

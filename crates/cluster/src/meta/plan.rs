@@ -25,6 +25,7 @@ use super::moves::{aim_of, set_members};
 use super::zones::{self, ZoneLoss};
 use crate::config::{Config, Durability, Place};
 use crate::sort;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::room::Sizes;
 use ringfort_ring::zones::zone_replicas_max;
 use ringfort_ring::{
@@ -35,7 +36,6 @@ use ringfort_wire::map::{LeaderPreference, MapGroup, MapReplica, Moving};
 use ringfort_wire::meta::{self, Apply};
 use ringfort_wire::{ClusterMap, budget};
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
 
 pub use cost::{Cost, Load, NodeChange, NodePlan};
 pub use memory::MemoryPlan;
@@ -59,7 +59,7 @@ pub struct Wanted {
     /// Limits and timing of replica moves.
     pub moving: Moving,
     /// The nodes.
-    pub nodes: BTreeMap<NodeId, Member>,
+    pub nodes: OrderedMap<NodeId, Member>,
 }
 
 /// A node in a wanted membership.
@@ -158,7 +158,7 @@ pub struct ObservedCluster {
     /// The state of the meta group.
     pub meta: ObservedGroup,
     /// The state of each node. A node that is missing was not asked.
-    pub nodes: BTreeMap<NodeId, ObservedNode>,
+    pub nodes: OrderedMap<NodeId, ObservedNode>,
 }
 
 impl ObservedCluster {
@@ -184,7 +184,7 @@ pub struct ObservedGroup {
     /// The leading node, or `None` if no leader is known.
     pub leader: Option<NodeId>,
     /// Nodes whose replicas respond and are up to date, apart from entries in flight.
-    pub live: BTreeSet<NodeId>,
+    pub live: OrderedSet<NodeId>,
     /// Number of keys.
     pub keys: u64,
     /// Logical size of the data in bytes.

@@ -19,13 +19,13 @@
 
 use super::{moves, successor};
 use crate::sort;
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::Rules;
 use ringfort_ring::NodeId;
 use ringfort_wire::map::succession::is_stopped;
 use ringfort_wire::map::{MapGroup, MapQuarantine, MapRecovery, MapReplica};
 use ringfort_wire::meta::MetaError;
 use ringfort_wire::{ClusterMap, GroupId, QuarantineReport};
-use std::collections::BTreeSet;
 
 /// How long replicas have to report their logs after an operator accepts data loss. This is twice the time that they
 /// need to quarantine themselves.
@@ -88,8 +88,8 @@ fn old_voters_lack_majority(group: &MapGroup) -> bool {
     let voters = || group.replicas.iter().filter(may_vote).chain(&group.leaving);
     let is_healthy = |replica: &&MapReplica| !is_suspect(group, replica) && !group.lost.contains(&replica.id);
     // Count nodes: a replica that was replaced twice leaves two ids, of which at most one votes.
-    let all: BTreeSet<_> = voters().map(|replica| &replica.node).collect();
-    let healthy: BTreeSet<_> = voters().filter(is_healthy).map(|replica| &replica.node).collect();
+    let all: OrderedSet<_> = voters().map(|replica| &replica.node).collect();
+    let healthy: OrderedSet<_> = voters().filter(is_healthy).map(|replica| &replica.node).collect();
     group.asides.iter().any(|aside| aside.is_suspect) && healthy.len() * 2 <= all.len()
 }
 
@@ -190,7 +190,7 @@ pub(super) fn recover_among(
     map: &mut ClusterMap,
     id: u16,
     incarnation: u32,
-    running: &BTreeSet<NodeId>,
+    running: &OrderedSet<NodeId>,
     at_ms: u64,
 ) -> Result<(), MetaError> {
     let is_lost = |group: &MapGroup| {
@@ -221,7 +221,7 @@ pub(super) fn recover_among(
 }
 
 /// Chooses the member among `running` that has the fewest replicas for its weight, and that may lead if there is one.
-pub(super) fn least_loaded(map: &ClusterMap, running: &BTreeSet<NodeId>) -> Option<NodeId> {
+pub(super) fn least_loaded(map: &ClusterMap, running: &OrderedSet<NodeId>) -> Option<NodeId> {
     let able =
         map.nodes.iter().filter(|node| running.contains(&node.id) && !node.is_leaving && node.store_id != 0);
     let best = able.min_by_key(|node| {
@@ -246,7 +246,7 @@ pub(super) fn tell_imports(map: &mut ClusterMap) {
 fn restart_on_survivors(map: &mut ClusterMap, partition: usize, at_ms: u64) {
     let group = &mut map.groups[partition];
     let aim = moves::aim_of(group);
-    let lost: BTreeSet<NodeId> = unreported(group).map(|replica| replica.node.clone()).collect();
+    let lost: OrderedSet<NodeId> = unreported(group).map(|replica| replica.node.clone()).collect();
     start_next_incarnation(group, &mut map.next_replica, at_ms);
     let replicas = group.replicas.iter().filter(|replica| !lost.contains(&replica.node)).cloned().collect();
     keep_only(group, replicas);
@@ -500,7 +500,7 @@ mod tests {
         for (assigned, has_report) in [(1, false), (2, false), (2, true)] {
             let mut map = sample_map();
             map.groups[2].replicas.truncate(assigned);
-            let running = BTreeSet::from([map.nodes[2].id.clone()]);
+            let running = OrderedSet::from([map.nodes[2].id.clone()]);
             for at_ms in [1_000, 15_999] {
                 recover_among(&mut map, GROUP, 1, &running, at_ms).unwrap();
             }

@@ -21,12 +21,12 @@
 //! taking the places of one that is working.
 
 use super::recover;
+use ringfort_ordered::OrderedSet;
 use ringfort_ring::NodeId;
 use ringfort_wire::map::succession::is_stopped;
 use ringfort_wire::map::{MapGroup, MapReplica};
 use ringfort_wire::meta::MetaError;
 use ringfort_wire::{ClusterMap, GroupId};
-use std::collections::BTreeSet;
 
 /// Records that `node` has the data folder `new_store` in place of `old_store`, and gives all its places to new
 /// replicas.
@@ -89,9 +89,9 @@ pub fn can_lose(map: &ClusterMap, node: &NodeId) -> bool {
         let proven =
             || g.replicas.iter().filter(|replica| !g.is_unproven(replica.id)).map(|replica| &replica.node);
         let is_left = |replica: &&MapReplica| !g.lost.contains(&replica.id);
-        let before: BTreeSet<&NodeId> =
+        let before: OrderedSet<&NodeId> =
             proven().chain(g.leaving.iter().map(|replica| &replica.node)).collect();
-        let left: BTreeSet<&NodeId> =
+        let left: OrderedSet<&NodeId> =
             proven().chain(g.leaving.iter().filter(is_left).map(|replica| &replica.node)).collect();
         let has_before = left.iter().filter(|other| **other != node).count() * 2 > before.len();
         let has_after = proven().filter(|other| *other != node).count() * 2 > g.replicas.len();
@@ -160,7 +160,7 @@ mod tests {
         let old = before.node(&n2).unwrap().store_id;
         assert_eq!(replace(&mut map, &n2, &hex(old), &hex(99)), Ok(()));
         assert_eq!((map.node(&n2).unwrap().store_id, map.epoch), (99, before.epoch + 1));
-        let mut fresh = BTreeSet::new();
+        let mut fresh = OrderedSet::new();
         for ((_, was), (_, is)) in before.all_groups().zip(map.all_groups()) {
             assert_eq!(is.founders(), was.founders(), "how the group began does not change");
             assert_eq!(is.leaving.iter().map(|s| s.id).collect::<Vec<_>>(), [was.replica_on(&n2).unwrap()]);

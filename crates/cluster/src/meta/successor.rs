@@ -15,11 +15,11 @@
 
 use super::{moves, recover, split};
 use crate::sort;
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::{Rules, level};
 use ringfort_ring::{NodeId, ReplicaSet};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::{MapGroup, MapRecovery, MapReplica, succession};
-use std::collections::BTreeSet;
 
 /// How far the epoch and the replica ids jump. The lost nodes may have committed maps that no survivor has seen, and a
 /// proxy that has one of them must still find the successor's map newer.
@@ -28,7 +28,7 @@ pub const JUMP: u64 = 1_000_000;
 /// Builds the first map of the cluster that succeeds that of `old`. Returns `None` if no survivor is a member.
 pub fn first_map(
     old: &ClusterMap,
-    survivors: &BTreeSet<NodeId>,
+    survivors: &OrderedSet<NodeId>,
     cluster_id: u128,
     at_ms: u64,
 ) -> Option<ClusterMap> {
@@ -74,7 +74,7 @@ pub fn first_map(
 
 /// Whether `new`, the first map of a successor, shares no id, data folder or running group with the lost nodes.
 /// Otherwise a lost node that returns could take part in the new cluster, or a group could go on with its old voters.
-pub fn is_separate(old: &ClusterMap, new: &ClusterMap, survivors: &BTreeSet<NodeId>) -> bool {
+pub fn is_separate(old: &ClusterMap, new: &ClusterMap, survivors: &OrderedSet<NodeId>) -> bool {
     new.cluster_id != old.cluster_id
         && succession::replaces(new, old)
         && new.nodes.iter().all(|node| node.store_id == 0 || survivors.contains(&node.id))
@@ -87,7 +87,7 @@ pub fn is_separate(old: &ClusterMap, new: &ClusterMap, survivors: &BTreeSet<Node
 /// The replicas of a group whose logs the survivors have.
 fn surviving_replicas<'a>(
     group: &'a MapGroup,
-    survivors: &'a BTreeSet<NodeId>,
+    survivors: &'a OrderedSet<NodeId>,
 ) -> impl Iterator<Item = &'a MapReplica> {
     group.counted().filter(|replica| survivors.contains(&replica.node))
 }
@@ -124,7 +124,7 @@ pub enum Remains {
 
 impl Remains {
     /// Counts the replicas of `group` on the surviving nodes.
-    pub fn of(group: &MapGroup, survivors: &BTreeSet<NodeId>) -> Self {
+    pub fn of(group: &MapGroup, survivors: &OrderedSet<NodeId>) -> Self {
         let replicas = || surviving_replicas(group, survivors);
         let voters = || replicas().filter(|replica| !group.joining.contains(&replica.id));
         let is_intact = |replica: &&MapReplica| group.quarantined(replica.id).is_none_or(|it| !it.is_suspect);

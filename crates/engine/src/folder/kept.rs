@@ -13,9 +13,9 @@ use super::layout::{self, MAP_FILE};
 use crate::files::{self, PathContext as _, Readers, ReplaceOptions, parse_number};
 use crate::log::names::{is_segment, parse_snapshot_name};
 use crate::log::{ReadOnlyDisk, unpadded_bytes};
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::ClusterMap;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -36,7 +36,7 @@ pub struct KeptFiles {
     /// When the first part of the same flush was kept. A flush may reach the partitions at different moments.
     pub flush_ms: u64,
     /// By the stored id of each flushed group.
-    pub flushed: BTreeMap<u16, Flushed>,
+    pub flushed: OrderedMap<u16, Flushed>,
     /// For each worker, its last segment and the length that it had. Later records may compact the log.
     pub ends: Vec<(String, u64)>,
 }

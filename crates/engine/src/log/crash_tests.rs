@@ -27,7 +27,7 @@ struct Workload {
     /// The last write that a finished sync made durable.
     durable: u64,
     /// The index of the last durable snapshot of each group that still exists.
-    snapshots: BTreeMap<u16, u64>,
+    snapshots: OrderedMap<u16, u64>,
 }
 
 fn snapshot_data(group: u16, index: u64) -> String {
@@ -39,7 +39,7 @@ impl Workload {
         let (log, _) = Log::open(Arc::new(disk.clone()), options(SEGMENT_BYTES))?;
         let files = SnapshotFiles::load(Arc::new(disk.clone()))?;
         let history = vec![Model::new()];
-        Ok(Self { log, files, staged: Model::new(), history, durable: 0, snapshots: BTreeMap::new() })
+        Ok(Self { log, files, staged: Model::new(), history, durable: 0, snapshots: OrderedMap::new() })
     }
 
     fn append(&mut self, group: u16, first: u64, count: u64, term: u64) -> Result<(), LogError> {
@@ -119,7 +119,7 @@ impl Workload {
         let mark = SnapshotPoint { index, term, conf };
         self.log.stage_mark(group, &mark, !is_received)?;
         let model = self.staged.entry(group).or_default();
-        model.entries = if is_received { BTreeMap::new() } else { model.entries.split_off(&(index + 1)) };
+        model.entries = if is_received { OrderedMap::new() } else { model.entries.split_off(&(index + 1)) };
         model.mark = mark;
         self.write()
     }

@@ -7,7 +7,7 @@ use crossbeam::channel::{self, Sender};
 use parking_lot::Mutex;
 use ringfort_disk::{Disk, DiskFile};
 use ringfort_net::faults;
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 use std::fs;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -30,7 +30,7 @@ pub struct FsDisk {
 
 /// Files in memory, by name. Each is freed with its last handle.
 #[derive(Debug, Default)]
-struct MemoryFiles(std::panic::AssertUnwindSafe<Mutex<BTreeMap<String, Arc<dyn DiskFile>>>>);
+struct MemoryFiles(std::panic::AssertUnwindSafe<Mutex<OrderedMap<String, Arc<dyn DiskFile>>>>);
 
 impl MemoryFiles {
     fn insert(&self, name: &str, file: Arc<dyn DiskFile>) {

@@ -1,9 +1,10 @@
 //! The in-memory index of the log: which records of each group are live, and where they are stored. Recovery rebuilds
 //! it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
+use ringfort_ordered::OrderedMap;
 
 use super::record::{Framed, Record};
 use super::table::ByGroup;
@@ -257,13 +258,13 @@ struct Replayed {
     identity: Stored<Identity>,
     hard_state: Stored<HardState>,
     mark: Stored<SnapshotPoint>,
-    entries: BTreeMap<u64, (Location, u64)>,
+    entries: OrderedMap<u64, (Location, u64)>,
 }
 
 /// Rebuilds an [`Index`] from the records of all segments, in the order in which they were written.
 #[derive(Debug, Default)]
 pub(super) struct Replay {
-    groups: BTreeMap<u16, Replayed>,
+    groups: OrderedMap<u16, Replayed>,
 }
 
 impl Replay {
@@ -289,7 +290,7 @@ impl Replay {
                 group.mark = Stored { value, place: Some(place) };
                 group.entries = match index.checked_add(1) {
                     Some(next) if keep_log => group.entries.split_off(&next),
-                    _ => BTreeMap::new(),
+                    _ => OrderedMap::new(),
                 };
             }
             Record::Remove => {}

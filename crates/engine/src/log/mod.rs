@@ -102,9 +102,10 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+
+use ringfort_ordered::OrderedMap;
 
 use crate::failpoint::{self, Point};
 use bytes::{Bytes, BytesMut};
@@ -266,7 +267,7 @@ impl Default for LogOptions {
 pub struct Log {
     disk: Arc<dyn Disk>,
     options: LogOptions,
-    segments: BTreeMap<u32, Segment>,
+    segments: OrderedMap<u32, Segment>,
     index: Index,
     staging: Vec<u8>,
     staged_records: u32,
@@ -652,7 +653,7 @@ impl Log {
     /// # Panics
     /// If an invariant is violated.
     pub fn check_invariants(&self) {
-        let mut live: BTreeMap<u32, u64> = BTreeMap::new();
+        let mut live: OrderedMap<u32, u64> = OrderedMap::new();
         for (id, group) in self.index.groups.iter_from(0) {
             let state = [group.identity.place, group.hard_state.place, group.mark.place];
             assert_eq!(

@@ -7,10 +7,10 @@
 //! It reads as one stream: the exact bytes of the snapshot file, then the records of the entries. The node checks
 //! nothing, because [`PinnedDecoder`] verifies every checksum at the other end.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use ringfort_ordered::OrderedMap;
 
 use super::index::Location;
 use super::names::segment_name;
@@ -32,7 +32,7 @@ pub(crate) struct Pinned {
 #[derive(Debug)]
 struct Files {
     snapshot: Option<Arc<dyn DiskFile>>,
-    segments: BTreeMap<u32, Arc<dyn DiskFile>>,
+    segments: OrderedMap<u32, Arc<dyn DiskFile>>,
     places: Vec<Location>,
     /// The entry at which the last read ended, so that the next one need not count from the start.
     cursor: Cursor,
@@ -56,7 +56,7 @@ impl Log {
             let first = (snapshot_index + 1).checked_sub(live.first)? as usize;
             places.extend(live.places.range(first..=(index - live.first) as usize));
         }
-        let mut segments = BTreeMap::new();
+        let mut segments = OrderedMap::new();
         for run in places.chunk_by(|a, b| a.segment == b.segment) {
             segments.insert(run[0].segment, self.segments.get(&run[0].segment)?.file.clone());
         }

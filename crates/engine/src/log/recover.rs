@@ -1,7 +1,9 @@
 //! Replays the segments at startup and repairs a torn tail. See *Recovery* in the [module](super).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
+
+use ringfort_ordered::OrderedMap;
 
 use super::index::{Index, Location, Replay};
 use super::record::{
@@ -17,7 +19,7 @@ const COPY_BYTES: usize = 1 << 20;
 
 /// What a log holds. After [`recover`], all of it is durable.
 pub(super) struct Recovery {
-    pub(super) segments: BTreeMap<u32, Segment>,
+    pub(super) segments: OrderedMap<u32, Segment>,
     pub(super) index: Index,
     /// Number of the last write.
     pub(super) written: u64,
@@ -32,7 +34,7 @@ struct Stop {
 
 /// The state of the replay so far.
 struct Scan {
-    segments: BTreeMap<u32, Segment>,
+    segments: OrderedMap<u32, Segment>,
     replay: Replay,
     written: u64,
     /// The writes that no later write reports as durable, each as its number, segment and offset.
@@ -81,7 +83,7 @@ pub(super) fn inspect(disk: &dyn Disk, last_stop: LastStop) -> Result<Option<Rec
 /// Replays the segments, and returns where a torn tail starts.
 fn scan(disk: &dyn Disk, sequences: &[u32], last_stop: LastStop) -> Result<(Scan, Option<Stop>), LogError> {
     let mut scan =
-        Scan { segments: BTreeMap::new(), replay: Replay::default(), written: 0, tail: VecDeque::new() };
+        Scan { segments: OrderedMap::new(), replay: Replay::default(), written: 0, tail: VecDeque::new() };
     // Replay up to the first bad write. After that, only search the remaining bytes for proof that it was durable.
     let mut stop: Option<Stop> = None;
     for &sequence in sequences {

@@ -39,10 +39,10 @@
 //! A snapshot must be durable (its [`SnapshotJob`] has run) **before** the log's snapshot point that relies on it is
 //! staged. So after a crash a group's snapshot may be ahead of its snapshot point, but never behind it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::level;
 
 use super::LogError;
@@ -203,7 +203,7 @@ fn chunk_header(data: &[u8]) -> Result<[u8; CHUNK_HEADER_BYTES], LogError> {
 pub struct SnapshotFiles {
     disk: Arc<dyn Disk>,
     /// Index of the current snapshot of each group that has one.
-    current: BTreeMap<u16, u64>,
+    current: OrderedMap<u16, u64>,
     /// Number in the name of the next temporary file.
     next_temporary: u64,
 }
@@ -219,7 +219,7 @@ impl SnapshotFiles {
         // one a crash would then lose both.
         disk.sync_folder().map_err(|error| folder("sync the folder of", error))?;
         let names = disk.list().map_err(|error| folder("list the folder of", error))?;
-        let mut files = Self { disk, current: BTreeMap::new(), next_temporary: 0 };
+        let mut files = Self { disk, current: OrderedMap::new(), next_temporary: 0 };
         for name in names {
             if is_temporary(&name) {
                 files.remove_file(&name)?;

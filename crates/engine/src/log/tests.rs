@@ -1,8 +1,8 @@
 //! Unit tests of the log, and random runs against a model with crashes at any step.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringfort_ordered::OrderedMap;
 use ringfort_testing::{TempFolder, repetitions};
 
 use super::*;
@@ -399,10 +399,10 @@ pub(super) struct ModelGroup {
     pub(super) identity: Identity,
     pub(super) hard_state: HardState,
     pub(super) mark: SnapshotPoint,
-    pub(super) entries: BTreeMap<u64, LogEntry>,
+    pub(super) entries: OrderedMap<u64, LogEntry>,
 }
 
-pub(super) type Model = BTreeMap<u16, ModelGroup>;
+pub(super) type Model = OrderedMap<u16, ModelGroup>;
 
 impl ModelGroup {
     pub(super) fn last(&self) -> u64 {

@@ -17,9 +17,9 @@ use super::writes::Writes;
 use super::{Group, Machine, Ports};
 use crate::clock::Now;
 use forecast::Forecast;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::SLOTS;
 use ringfort_wire::entry::Entry;
-use std::collections::BTreeMap;
 
 /// Ticks after the last marked write for which a leader keeps its lease renewed. A write that finds no lease waits for
 /// the majority, and with many partitions each sees few writes.
@@ -32,7 +32,7 @@ pub(super) struct Acceptance {
     /// The entry of the last accepted write.
     last: AcceptedEntry,
     /// The entry of the last accepted write of each slot. Applied ones are dropped at the next tick.
-    by_slot: BTreeMap<u16, AcceptedEntry>,
+    by_slot: OrderedMap<u16, AcceptedEntry>,
     /// Number of the last batch that got a marked write.
     marked_batch: u64,
     idle_ticks: u64,
@@ -105,7 +105,7 @@ impl Group {
             Box::new(Acceptance {
                 forecast: Forecast::after(last_index),
                 last: AcceptedEntry::default(),
-                by_slot: BTreeMap::new(),
+                by_slot: OrderedMap::new(),
                 marked_batch: 0,
                 idle_ticks: 0,
             })

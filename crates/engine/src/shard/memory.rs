@@ -27,6 +27,7 @@ use super::{Context, ENTRY_BYTES, Group, Machine, OPS_MAX};
 use admission::Admission;
 use budget::{Account, Budget};
 use eviction::{Hand, Shortage};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::Command;
 use ringfort_store::{BloomDefaults, Evictor, ExpiredKey, MemoryLimit, Policy, Store, Thresholds};
 use ringfort_wire::distributed::Step;
@@ -39,7 +40,6 @@ use ringfort_wire::settings::{
 use ringfort_wire::transaction::Commands;
 use ringfort_wire::{ClusterMap, GroupId};
 use room::Reports;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Most writes per entry under an evicting policy, so that the leader looks at the room again in time.
@@ -344,7 +344,7 @@ struct GrowthSum<'a> {
     /// The least growth that is expected of a script.
     script_bytes: u64,
     /// The largest growth of each bitmap or filter so far, by database and key.
-    bitmaps: BTreeMap<(u8, &'a [u8]), u64>,
+    bitmaps: OrderedMap<(u8, &'a [u8]), u64>,
     bytes: u64,
     /// The part of `bytes` that is only a loose bound.
     loose_bytes: u64,
@@ -353,7 +353,7 @@ struct GrowthSum<'a> {
 
 impl<'a> GrowthSum<'a> {
     fn new(store: &'a Store, script_bytes: u64) -> Self {
-        Self { store, script_bytes, bitmaps: BTreeMap::new(), bytes: 0, loose_bytes: 0, scripts: 0 }
+        Self { store, script_bytes, bitmaps: OrderedMap::new(), bytes: 0, loose_bytes: 0, scripts: 0 }
     }
 
     fn add(&mut self, op: &Op<'a>) {

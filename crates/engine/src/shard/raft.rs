@@ -34,9 +34,10 @@ use crate::log::{HardState, LogEntry};
 use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
 use raft::{Config, StateRole};
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::GroupId;
 use std::cell::Cell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 pub(crate) use bulk::BulkProgress;
@@ -165,7 +166,7 @@ pub struct Raft {
     /// See [`Raft::fingerprint`].
     fingerprint: Fingerprint,
     /// For each replica, the term of its last heartbeat response, and the fitness that it reported.
-    reported_fitness: BTreeMap<u64, (u64, Fitness)>,
+    reported_fitness: OrderedMap<u64, (u64, Fitness)>,
     /// Index of a snapshot that was accepted and is not durable yet. Until then nothing is applied after it, and the
     /// crate must not campaign: it would look for membership changes in a part of the log that is gone.
     installing: Option<u64>,
@@ -269,7 +270,7 @@ impl Raft {
             fitness: Fitness::Fit,
             memory_figures: (0, 0),
             fingerprint: Fingerprint::default(),
-            reported_fitness: BTreeMap::new(),
+            reported_fitness: OrderedMap::new(),
             installing: None,
             is_replaying: false,
             may_lead: true,

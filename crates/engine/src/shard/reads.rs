@@ -32,6 +32,7 @@ use super::scripts::ScriptMonitor;
 use super::{Access, Context, Group, Machine, Origin, Ports, Submission};
 use crate::clock::Now;
 use order::{Connection, WaitingConnections, holds_later_reads};
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::Command;
 use ringfort_store::Task;
 use ringfort_wire::GroupId;
@@ -39,7 +40,7 @@ use ringfort_wire::entry::OpKind;
 use ringfort_wire::request::NEEDS_LOG;
 use ringfort_wire::request::Status;
 use rounds::Round;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 /// Most reads that may wait for a lease, a round or a write. Further reads are answered `Busy`.
@@ -465,7 +466,7 @@ impl Reads {
         // only by earlier ones.
         self.connections.clear();
         // Connections for which a read that had waited for output space finished in this pass.
-        let mut draining = BTreeSet::new();
+        let mut draining = OrderedSet::new();
         let mut is_slot_awaited = false;
         for _ in 0..self.waiting.len() {
             let Some(mut read) = self.waiting.pop_front() else { break };

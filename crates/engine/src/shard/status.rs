@@ -5,12 +5,12 @@ use super::raft::Follower;
 use super::{Group, Machine};
 use ringfort_cluster::meta::recover::first_index;
 use ringfort_cluster::node_report::{FollowerStatus, StuckSlots};
+use ringfort_ordered::OrderedSet;
 use ringfort_ring::NodeId;
 use ringfort_store::{Lookups, MemoryLimit, Store};
 use ringfort_wire::GroupId;
 use ringfort_wire::counters::Counters;
 use ringfort_wire::distributed::HoldName;
-use std::collections::BTreeSet;
 
 /// The status of a group, as one replica sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -171,5 +171,5 @@ impl Group {
 
 /// The number of slots that `holds` have, whole or in part.
 fn count_slots<'a>(holds: impl Iterator<Item = &'a [HoldName]>) -> usize {
-    holds.flatten().map(|name| name.slot()).collect::<BTreeSet<_>>().len()
+    holds.flatten().map(|name| name.slot()).collect::<OrderedSet<_>>().len()
 }

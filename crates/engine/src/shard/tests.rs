@@ -31,12 +31,12 @@ use super::raft::{ELECTION_TICKS_MAX, FastMessage, HEARTBEAT_TICKS, Message, Pro
 use super::reads::ExecutedReads;
 use super::*;
 use crate::shard::memory::budget::Budget;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, Protocol, level};
 use ringfort_store::{LargeValue, MemoryLimit, Policy};
 use ringfort_wire::entry::{EntryBuilder, OpKind};
 use ringfort_wire::request::CommandBody;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 
 /// The link whose replies are kept as bytes.
 const RAW_LINK: u64 = 9;
@@ -107,7 +107,7 @@ impl Ports for Captured {
 
 /// The entries that a replica has written, by index.
 #[derive(Default)]
-struct Written(RefCell<BTreeMap<u64, LogEntry>>);
+struct Written(RefCell<OrderedMap<u64, LogEntry>>);
 
 impl EntryReader for Written {
     fn read(&self, _: u16, lo: u64, hi: u64, _: usize) -> std::io::Result<Vec<LogEntry>> {

@@ -17,11 +17,11 @@ use super::{Context, Group, Origin, Ports, Submission};
 use crate::clock::Now;
 use finisher::{Finisher, FinisherRequest};
 use ringfort_cluster::node_report::ProxyScript;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::PartitionId;
 use ringfort_wire::distributed::{Announcement, AttemptId, HoldReport, Step, StepAnswer};
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::request::Status;
-use std::collections::BTreeMap;
 use tries::Tries;
 pub(super) use tries::resume_try;
 
@@ -32,7 +32,7 @@ const FOLLOWING_TICKS: u64 = 2000 / TICK_MS;
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
     /// The recipients of the replies to the writes and holds that wait for a slot.
-    waiting: BTreeMap<OpId, Origin>,
+    waiting: OrderedMap<OpId, Origin>,
     /// Ticks for which this replica has had such recipients without leading.
     following_ticks: u64,
     /// The applied index when `following_ticks` last began.
@@ -48,7 +48,7 @@ pub(super) struct Transactions {
 pub(super) struct Recipients<'a, P> {
     /// The origin of each operation; empty unless this replica has proposed the entry.
     origins: &'a mut [Origin],
-    waiting: &'a mut BTreeMap<OpId, Origin>,
+    waiting: &'a mut OrderedMap<OpId, Origin>,
     ports: &'a mut P,
 }
 

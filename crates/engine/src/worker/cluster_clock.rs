@@ -10,9 +10,9 @@
 
 use crate::clock::{ClusterTime, Now, Trust};
 use core::ops::RangeInclusive;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use ringfort_wire::frame::clock::{ClockReply, offset_ms};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// A clock that differs from the cluster's time by more is wrong. It is right again within half of this.
 const WRONG_MS: u64 = 500;
@@ -40,7 +40,7 @@ pub struct ClockStatus {
 #[derive(Debug)]
 pub(super) struct ClusterClock {
     status: ClockStatus,
-    readings: BTreeMap<NodeId, Reading>,
+    readings: OrderedMap<NodeId, Reading>,
     /// The boot clock at the first update.
     started_us: Option<u64>,
     /// When the node's own clock was last seen to be right.
@@ -59,7 +59,7 @@ struct Reading {
 impl ClusterClock {
     pub(super) fn new(time: ClusterTime) -> Self {
         let status = ClockStatus { time, error_ms: 0, is_wrong: false };
-        Self { status, readings: BTreeMap::new(), started_us: None, right_at_us: None }
+        Self { status, readings: OrderedMap::new(), started_us: None, right_at_us: None }
     }
 
     /// Whether the other clocks should be read more often than usual, because the time is in doubt.
@@ -82,7 +82,7 @@ impl ClusterClock {
         logged_ms: impl FnOnce() -> u64,
         now: Now,
     ) -> ClockStatus {
-        let members = BTreeSet::from_iter(others.iter().copied());
+        let members = OrderedSet::from_iter(others.iter().copied());
         self.readings.retain(|node, reading| {
             members.contains(node) && now.boot_us.saturating_sub(reading.asked_us) <= READING_US_MAX
         });

@@ -3,10 +3,11 @@
 //! A proxy keeps each request until it is answered, and can resend it. On this port nobody else has a copy.
 
 use crate::shard::{Access, Origin};
+use ringfort_ordered::OrderedMap;
 use ringfort_session::link::DEADLINE_US;
 use ringfort_wire::GroupId;
 use ringfort_wire::map::split::{splits_of, with_splits, without_splits};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// Bytes of waiting commands at which a worker refuses further ones.
 const BYTES_MAX: usize = 64 << 20;
@@ -71,7 +72,7 @@ impl Queue {
 /// The waiting commands of one worker's groups.
 #[derive(Debug, Default)]
 pub(super) struct DeferredCommands {
-    queues: BTreeMap<Destination, Queue>,
+    queues: OrderedMap<Destination, Queue>,
     bytes: usize,
 }
 

@@ -24,11 +24,11 @@ use super::ports::PortTable;
 use crate::shard::Origin;
 use crate::shard::limits::Limits;
 use leader_state::LeaderState;
+use ringfort_ordered::OrderedMap;
 use ringfort_session::slab::Slab;
 use ringfort_wire::WireError;
 use ringfort_wire::hub::{HubEvent, HubRequest, ONE_PUBLISH_PARTITION, RECEIVERS, Topic, publish_partition};
 use ringfort_wire::settings::EventLetters;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Time after which the next turn sends a heartbeat to the hubs, µs. An idle worker runs a turn every 100 ms.
@@ -53,7 +53,7 @@ struct AttachedHub {
     is_listening: bool,
     /// Whether the hub belongs to another node.
     is_foreign: bool,
-    subscriptions: BTreeMap<u64, (Topic, Rc<[u8]>)>,
+    subscriptions: OrderedMap<u64, (Topic, Rc<[u8]>)>,
     name_bytes: usize,
     sequence_numbers: order::LinkSequenceNumbers,
 }
@@ -70,8 +70,8 @@ struct LocalOutbox {
 #[derive(Debug, Default)]
 struct AttachedHubs {
     attached: Slab<AttachedHub>,
-    by_route: BTreeMap<HubRoute, u64>,
-    outboxes: BTreeMap<u16, LocalOutbox>,
+    by_route: OrderedMap<HubRoute, u64>,
+    outboxes: OrderedMap<u16, LocalOutbox>,
     /// Hubs that fell behind and have yet to be detached.
     forgotten: Vec<HubRoute>,
     backlog_bytes_max: usize,
@@ -153,7 +153,7 @@ pub(super) struct HubService {
     events: events::KeyspaceEvents,
     caches: caches::Caches,
     /// The current leader term of each partition that this worker leads.
-    leader_states: BTreeMap<u16, LeaderState>,
+    leader_states: OrderedMap<u16, LeaderState>,
     publishing: publications::Publishing,
     heartbeat_us: u64,
     next_loss_check_us: u64,
@@ -251,7 +251,7 @@ impl HubService {
             serial,
             is_listening: false,
             is_foreign,
-            subscriptions: BTreeMap::new(),
+            subscriptions: OrderedMap::new(),
             name_bytes: 0,
             sequence_numbers: order::LinkSequenceNumbers::default(),
         };

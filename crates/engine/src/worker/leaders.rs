@@ -7,11 +7,11 @@
 //! Leaders also announce the [use](ringfort_wire::usage) of their partitions. That outlasts a failover, but not an outage.
 
 use parking_lot::RwLock;
+use ringfort_ordered::OrderedSet;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::leads::{LeaderTerm, Leads};
 use ringfort_wire::usage::{PartitionUsage, Usage};
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 /// Lifetime of an announcement in a small cluster, in calls of [`Leaders::age`] (1.5 s).
@@ -45,7 +45,7 @@ pub struct Leaders {
     /// Rises whenever the known size of a partition changes.
     sizes_version: AtomicU64,
     /// The workers that have last announced that they are busy.
-    busy: RwLock<BTreeSet<(NodeId, u16)>>,
+    busy: RwLock<OrderedSet<(NodeId, u16)>>,
 }
 
 #[derive(Debug, Default)]
@@ -229,7 +229,7 @@ impl Leaders {
     }
 
     /// The workers that are busy.
-    pub(super) fn busy_workers(&self) -> BTreeSet<(NodeId, u16)> {
+    pub(super) fn busy_workers(&self) -> OrderedSet<(NodeId, u16)> {
         self.busy.read().clone()
     }
 

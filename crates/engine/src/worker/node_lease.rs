@@ -4,10 +4,10 @@
 //! [`NODE_LEASE_US`] from the request on. So whoever sees a partition restart knows that its old replicas stop within that time.
 
 use parking_lot::Mutex;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::{LeaseRequest, LeaseStep};
-use std::collections::BTreeMap;
 
 /// The length of a lease. It outlasts several elections of the meta group, which take under a second each.
 const NODE_LEASE_US: u64 = 4_000_000;
@@ -28,7 +28,7 @@ struct Grant {
 pub(super) struct SharedLease {
     latest: Mutex<Grant>,
     /// For each worker, the epoch of the last change of the key that it follows.
-    followed: Mutex<BTreeMap<u16, u64>>,
+    followed: Mutex<OrderedMap<u16, u64>>,
 }
 
 impl SharedLease {
@@ -65,7 +65,7 @@ pub(super) struct NodeLease {
     requested_us: u64,
     has_ended: bool,
     /// By group id, the replica that waits to found it.
-    founders: BTreeMap<u16, (u64, FounderWait)>,
+    founders: OrderedMap<u16, (u64, FounderWait)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -157,7 +157,7 @@ impl NodeLease {
 
 /// The requests that the leader of the meta group has yet to grant, at most one of each member.
 #[derive(Debug, Default)]
-pub(super) struct LeaseRequests(BTreeMap<NodeId, (LeaseRequest, u64)>);
+pub(super) struct LeaseRequests(OrderedMap<NodeId, (LeaseRequest, u64)>);
 
 impl LeaseRequests {
     pub(super) fn is_empty(&self) -> bool {

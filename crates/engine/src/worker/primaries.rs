@@ -11,10 +11,10 @@
 
 use super::shared::View;
 use parking_lot::Mutex;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::Host as _;
 use ringfort_wire::{ClusterMap, GroupId};
-use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
@@ -49,7 +49,7 @@ pub(super) struct ClientSlots {
 #[derive(Debug, Default)]
 pub(super) struct ShownSlots {
     /// By IP address, what that host was last shown. Clients connect when they first need to, perhaps long after they asked.
-    by_host: Mutex<BTreeMap<String, Primaries>>,
+    by_host: Mutex<OrderedMap<String, Primaries>>,
     /// The last result of [`ShownSlots::current`], which all connections share until it changes.
     latest: Mutex<Primaries>,
 }

@@ -34,11 +34,12 @@ use admission::WriteAdmission;
 use bytes::Bytes;
 use delayed::DelayedReads;
 use parked::ParkedReads;
+use ringfort_ordered::OrderedSet;
 use ringfort_session::BULK_BYTES;
 use ringfort_wire::GroupId;
 use ringfort_wire::request::{Reply, ReplyPart, Status};
 use ringfort_wire::working::Working;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::num::NonZeroU16;
 
 /// Most reads with large replies that are parked on one link. This is an eighth of its credit, which leaves most of it
@@ -267,7 +268,7 @@ impl LinkReplies {
 
     /// The partitions and requests that wait for other replies on this link.
     pub(super) fn delayed(&self) -> Vec<Working> {
-        let groups: BTreeSet<GroupId> =
+        let groups: OrderedSet<GroupId> =
             self.delayed.groups().chain(self.admission.delayed_groups()).collect();
         let partitions = groups.into_iter().filter_map(GroupId::partition).map(Working::Partition);
         partitions.chain(self.large.iter().map(|reply| Working::Request(reply.id))).collect()
@@ -309,7 +310,7 @@ impl LinkReplies {
     }
 
     /// The groups in which a connection has a read that is parked, takes long or has a large reply.
-    pub(super) fn delayed_groups_of(&self, connection: NonZeroU16) -> BTreeSet<GroupId> {
+    pub(super) fn delayed_groups_of(&self, connection: NonZeroU16) -> OrderedSet<GroupId> {
         self.delayed.of(connection).map(|(_, group)| group).collect()
     }
 

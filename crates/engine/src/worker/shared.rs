@@ -31,12 +31,12 @@ use published::Published;
 use ringfort_cluster::config::StartKeys;
 use ringfort_cluster::node_report::NodeState;
 use ringfort_net::directory::Directory;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use ringfort_session::Usage;
 use ringfort_session::clients::Clients;
 use ringfort_wire::budget;
 use ringfort_wire::map::WorkerPorts;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::Notify;
@@ -68,7 +68,7 @@ pub struct Shared {
     /// Signals that a peer has refused a link or has another cluster id, as the nodes of a recovered or unrelated cluster do.
     pub turned_away: Notify,
     /// The replicas that have diverged from their majority and must not run, by group id. The node stores this list.
-    pub diverged: Mutex<BTreeMap<u16, u64>>,
+    pub diverged: Mutex<OrderedMap<u16, u64>>,
     /// The keys by which `ringfort plan` compares a config file with the one that this node has read.
     pub started_with: OnceLock<StartKeys>,
     state: AtomicU8,
@@ -93,7 +93,7 @@ pub struct Shared {
     /// The peers that the workers cannot reach.
     pub unreached: UnreachedPeers,
     /// The members that are lost or stopping, which CLUSTER shows as failed.
-    pub absent_peers: Mutex<BTreeSet<NodeId>>,
+    pub absent_peers: Mutex<OrderedSet<NodeId>>,
     pub(super) shown_slots: ShownSlots,
     /// The clients of the node's own port. It has one part per worker, and a last one for clients that connect before
     /// the node serves.

@@ -31,10 +31,10 @@ use ringfort_net::link::OutgoingLink;
 use ringfort_net::logging::LogDeferral;
 use ringfort_net::pace::BulkPace;
 use ringfort_net::sockets::Sockets;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, MetaAnswer, PeerSecret};
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -114,19 +114,19 @@ fn run_dyn(options: ShellOptions, ready: Box<dyn FnOnce() + '_>) -> anyhow::Resu
         syncs,
         snapshots,
         transfers,
-        received: RefCell::new(BTreeMap::new()),
-        meta_writes: RefCell::new(BTreeMap::new()),
+        received: RefCell::new(OrderedMap::new()),
+        meta_writes: RefCell::new(OrderedMap::new()),
         meta_number: Cell::new(0),
         node: options.core.node,
         worker,
         peer_bytes_max: options.core.limits.queue_bytes,
-        peers: RefCell::new(BTreeMap::new()),
+        peers: RefCell::new(OrderedMap::new()),
         bulk_peers: RefCell::default(),
         without_bulk_link: RefCell::default(),
         read_buffer: RefCell::new(vec![0; READ_BYTES].into()),
         hub_links: RefCell::default(),
         pace,
-        links: RefCell::new(BTreeMap::new()),
+        links: RefCell::new(OrderedMap::new()),
         clients,
         is_leaving: Cell::new(false),
     });
@@ -187,21 +187,21 @@ struct Shell {
     snapshots: crossbeam::channel::Sender<Job>,
     transfers: snapshots::Transfers,
     /// Received snapshots, by group and index, whose sender waits for them to become durable.
-    received: RefCell<BTreeMap<(u16, u64), oneshot::Sender<bool>>>,
+    received: RefCell<OrderedMap<(u16, u64), oneshot::Sender<bool>>>,
     /// Cluster map changes whose sender waits for the answer, by number.
-    meta_writes: RefCell<BTreeMap<u64, oneshot::Sender<MetaAnswer>>>,
+    meta_writes: RefCell<OrderedMap<u64, oneshot::Sender<MetaAnswer>>>,
     meta_number: Cell<u64>,
     node: NodeId,
     worker: u16,
     /// Most unsent bytes of the ordinary messages to one worker of a peer.
     peer_bytes_max: usize,
-    peers: RefCell<BTreeMap<(NodeId, u16), Rc<OutgoingLink>>>,
-    bulk_peers: RefCell<BTreeMap<(NodeId, u16), Rc<OutgoingLink>>>,
+    peers: RefCell<OrderedMap<(NodeId, u16), Rc<OutgoingLink>>>,
+    bulk_peers: RefCell<OrderedMap<(NodeId, u16), Rc<OutgoingLink>>>,
     /// The peers' workers whose bulk takes the first connection for now, because no second one could be opened.
-    without_bulk_link: RefCell<BTreeSet<(NodeId, u16)>>,
+    without_bulk_link: RefCell<OrderedSet<(NodeId, u16)>>,
     /// The read buffer that all outgoing links share.
     read_buffer: RefCell<Box<[u8]>>,
-    links: RefCell<BTreeMap<u64, Rc<Connection>>>,
+    links: RefCell<OrderedMap<u64, Rc<Connection>>>,
     clients: Rc<Sockets<Core>>,
     hub_links: RefCell<hub::HubLinks>,
     is_leaving: Cell<bool>,

@@ -3,8 +3,8 @@
 //! TCP needs both directions, so packets that are lost in one of them usually make both nodes list each other.
 
 use parking_lot::Mutex;
+use ringfort_ordered::OrderedSet;
 use ringfort_ring::NodeId;
-use std::collections::BTreeSet;
 use std::io;
 
 /// How long all attempts must fail before a peer is listed. A quick restart takes less.
@@ -12,11 +12,11 @@ pub(super) const UNREACHED_AFTER_US: u64 = 3_000_000;
 
 /// The members that the first worker has not reached for some seconds.
 #[derive(Debug, Default)]
-pub struct UnreachedPeers(Mutex<BTreeSet<NodeId>>);
+pub struct UnreachedPeers(Mutex<OrderedSet<NodeId>>);
 
 impl UnreachedPeers {
     /// The peers that are listed now.
-    pub fn all(&self) -> BTreeSet<NodeId> {
+    pub fn all(&self) -> OrderedSet<NodeId> {
         self.0.lock().clone()
     }
 

@@ -7,7 +7,9 @@
 //! # Invariants
 //! - Frozen state refers only to frozen state and to the standard libraries.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
+
+use ringfort_ordered::OrderedSet;
 
 use super::{Core, Machine};
 use crate::{
@@ -61,7 +63,7 @@ impl Machine {
     fn path_to(&self, is_wanted: impl Fn(Value) -> bool) -> Option<Vec<u8>> {
         let heap = &self.core.heap;
         let mut queue = VecDeque::from([(Value::Function(self.core.callback?), Vec::new())]);
-        let (mut tables, mut functions) = (BTreeSet::new(), BTreeSet::new());
+        let (mut tables, mut functions) = (OrderedSet::new(), OrderedSet::new());
         let mut is_new = |value: Value| match value {
             Value::Table(id) => heap.table(id).owner == Owner::FunctionLibrary && tables.insert(id.0),
             Value::Function(function) => functions.insert(function.upvalues),

@@ -2,8 +2,8 @@
 
 use super::data::{Data, Setup, TAG, short_element};
 use super::replica::{Replica, encode, spec_of};
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::{Command, CommandSpec, level};
-use std::collections::BTreeSet;
 
 /// A script that runs the command in ARGV, and returns its error if it fails.
 const SCRIPT: &str =
@@ -63,7 +63,7 @@ impl Case {
     pub(super) fn prepare(&self, data: &mut Data) -> Prepared {
         // The keys `key:1`, `key:2` and so on are created together.
         let names = self.args.iter().filter_map(|arg| arg.strip_prefix(['@', '+']));
-        let names: BTreeSet<_> = names.filter_map(|name| name.split_inclusive(':').next()).collect();
+        let names: OrderedSet<_> = names.filter_map(|name| name.split_inclusive(':').next()).collect();
         let setup: Vec<_> = names.iter().map(|name| data.setup(name)).collect();
         let keys = names.iter().map(|name| format!("{TAG}{name}")).collect();
         let words = self.words(data, &setup);

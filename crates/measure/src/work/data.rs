@@ -1,7 +1,7 @@
 //! The keys on which the cases run.
 
 use super::replica::{encode, spec_of};
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 use std::rc::Rc;
 
 /// The hash tag of all keys.
@@ -53,12 +53,12 @@ pub(super) struct Data {
     pub(super) shape: Shape,
     pub(super) scale: Scale,
     /// A cache of the commands that create the keys, by name.
-    setups: BTreeMap<String, Setup>,
+    setups: OrderedMap<String, Setup>,
 }
 
 impl Data {
     pub(super) fn new(shape: Shape, scale: Scale) -> Self {
-        Self { shape, scale, setups: BTreeMap::new() }
+        Self { shape, scale, setups: OrderedMap::new() }
     }
 
     /// The number of elements of a collection.

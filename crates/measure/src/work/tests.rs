@@ -2,9 +2,9 @@ use super::cases::Prepared;
 use super::replica::{CASE_MS, encode, rows};
 use super::*;
 use ringfort_engine::shard::machine::ReadOutcome;
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::{Command, CommandSpec, Scope};
 use ringfort_store::Task;
-use std::collections::BTreeSet;
 
 /// Whether a command needs a case. A container command is covered by its subcommands. Commands that run other commands
 /// or manage scripts, and the steps of distributed transactions, are executed by the partition, not by the store.
@@ -23,8 +23,8 @@ fn reaches_store(spec: &CommandSpec) -> bool {
 
 #[test]
 fn every_command_that_reaches_the_store_has_a_case() {
-    let covered: BTreeSet<_> = Case::all().map(|case| case.spec.name).collect();
-    let missing: BTreeSet<_> = rows()
+    let covered: OrderedSet<_> = Case::all().map(|case| case.spec.name).collect();
+    let missing: OrderedSet<_> = rows()
         .filter(|spec| reaches_store(spec) && !covered.contains(spec.name))
         .map(|spec| spec.name)
         .collect();

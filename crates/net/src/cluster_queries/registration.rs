@@ -9,11 +9,12 @@ use core::convert::Infallible;
 use core::net::{IpAddr, SocketAddr};
 use core::pin::pin;
 use core::time::Duration;
+use ringfort_ordered::OrderedSet;
 use ringfort_resolver::next_finished;
 use ringfort_ring::NodeId;
 use ringfort_session::{ProxyAnswer, ProxyIdentity, Query, QueryFrame};
 use ringfort_wire::FrameKind;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -43,7 +44,7 @@ impl Registration<'_> {
     /// `new_map` waits for the next map.
     pub async fn during(&self, mut new_map: impl AsyncFnMut(), work: impl Future<Output = ()>) {
         let (stop, answered) = (watch::Sender::new(false), RefCell::default());
-        let (mut nodes, mut links) = (BTreeSet::new(), Vec::new());
+        let (mut nodes, mut links) = (OrderedSet::new(), Vec::new());
         let mut work = pin!(work);
         loop {
             let map = self.process.map();

@@ -6,10 +6,10 @@
 
 use super::reports::{NodeProgress, Poll, Verdict};
 use core::time::Duration;
+use ringfort_ordered::OrderedSet;
 use ringfort_wire::hello::Hello;
 use ringfort_wire::settings::SettingsReport;
 use ringfort_wire::{ClusterMap, FrameKind, PeerSecret};
-use std::collections::BTreeSet;
 
 /// How long a silent node is awaited if other nodes lead all partitions. Longer than two heartbeats, which bring it the map.
 const SILENCE_WAIT: Duration = Duration::from_millis(250);
@@ -36,7 +36,7 @@ pub(super) async fn wait_until_followed(
     poll.run(|nodes| judge(nodes, &first_slots)).await
 }
 
-fn judge(nodes: &[NodeProgress<SettingsReport>], first_slots: &BTreeSet<u16>) -> Verdict {
+fn judge(nodes: &[NodeProgress<SettingsReport>], first_slots: &OrderedSet<u16>) -> Verdict {
     let mut sum = SettingsReport::default();
     let (mut is_any_connecting, mut is_any_asked) = (false, false);
     for node in nodes {

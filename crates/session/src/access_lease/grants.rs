@@ -1,17 +1,17 @@
 //! What a node remembers of the leases that it has granted, and when the nodes' reports prove that a change holds.
 
 use super::{Grant, Holder, LEASE_US, LeaseRequest, Quorums, RENEW_US};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The grants of one node that may still be in use.
 #[derive(Debug, Default)]
 pub struct Grants {
     /// The end of the last grant, by its holder and the oldest epoch with which it can be used. Each link adds an entry for
     /// each answer at most, and an entry lasts for a lease.
-    until_us: BTreeMap<(Holder, u64), u64>,
+    until_us: OrderedMap<(Holder, u64), u64>,
     next_sweep_us: u64,
 }
 
@@ -23,7 +23,7 @@ pub struct AccessReport {
     /// Whether the node has stored the change, so that not even its next run vouches for an older map.
     pub has_change: bool,
     /// Who may still use a grant of this node with an older map.
-    pub outdated: BTreeSet<Holder>,
+    pub outdated: OrderedSet<Holder>,
 }
 
 impl Grants {
@@ -72,7 +72,8 @@ impl Grants {
 
 /// Whether the `reports` prove that no process can use a map from before their change. `map` has that change.
 pub fn holds_everywhere(map: &ClusterMap, reports: &[(&NodeId, &AccessReport)]) -> bool {
-    let confirmed: BTreeMap<_, _> = reports.iter().copied().filter(|(_, report)| report.has_change).collect();
+    let confirmed: OrderedMap<_, _> =
+        reports.iter().copied().filter(|(_, report)| report.has_change).collect();
     // A node that has yet to join has no map.
     let may_lack_change =
         |id: &NodeId| !confirmed.contains_key(id) && map.node(id).is_some_and(|node| node.store_id != 0);

@@ -3,20 +3,20 @@
 //! The majority of any Raft group is a quorum, so a partition that can serve needs no node beyond its own. But one node
 //! alone is none, unless it is the whole meta group: if it were cut off, no change could be answered.
 
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::{MapGroup, MapReplica};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The voters of a group, as indices of the map's nodes.
-type Voters = BTreeSet<usize>;
+type Voters = OrderedSet<usize>;
 
 /// The quorums of one map.
 #[derive(Debug, Default)]
 pub(super) struct Quorums {
     nodes: Vec<NodeId>,
-    meta: BTreeSet<Voters>,
-    partitions: BTreeSet<Voters>,
+    meta: OrderedSet<Voters>,
+    partitions: OrderedSet<Voters>,
 }
 
 impl Quorums {
@@ -40,7 +40,7 @@ impl Quorums {
         let of_majority = |voters: &Voters| {
             reached_by(voters.len() / 2 + 1, voters.iter().map(|node| times[*node]).collect())
         };
-        let of_any = |groups: &BTreeSet<Voters>| groups.iter().map(of_majority).max().unwrap_or(0);
+        let of_any = |groups: &OrderedSet<Voters>| groups.iter().map(of_majority).max().unwrap_or(0);
         of_any(&self.meta).max(of_any(&self.partitions).min(reached_by(2, times.clone())))
     }
 
@@ -56,7 +56,7 @@ impl Quorums {
 }
 
 /// The voters of a group before and after its current change. The map does not show how far that has got.
-fn voters(group: &MapGroup, indices: &BTreeMap<&NodeId, usize>) -> [Voters; 2] {
+fn voters(group: &MapGroup, indices: &OrderedMap<&NodeId, usize>) -> [Voters; 2] {
     let index = |replica: &MapReplica| indices.get(&replica.node).copied();
     let before = group.peers().filter(|replica| !group.joining.contains(&replica.id));
     [before.filter_map(index).collect(), group.replicas.iter().filter_map(index).collect()]

@@ -5,9 +5,9 @@ use super::{Entry, Freshness, Joined, Kind};
 use crate::session::resends::{PIECE_BYTES_MIN, invites_resend};
 use crate::{Answer, Host, Session, Slots, Ticket};
 use core::ops::Range;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, CommandSpec, ErrorClass, ReplyWriter, discard_cause, reply};
 use ringfort_wire::monitored;
-use std::collections::BTreeMap;
 
 const MALFORMED: &[u8] = b"-ERR a node sent a malformed reply\r\n";
 const AMONG_UNKNOWN: &[u8] = b"-TRYAGAIN The read stands between writes that were not confirmed\r\n";
@@ -32,7 +32,8 @@ impl Session {
     pub(super) fn fail_reads_of_silent_partitions(&mut self, host: &dyn Host) {
         let Some(map) = host.map().filter(|_| !self.batch.reads.timeouts.is_empty()) else { return };
         let timeouts = core::mem::take(&mut self.batch.reads.timeouts).into_iter();
-        let errors: BTreeMap<_, _> = timeouts.map(|(slot, error)| (map.partitions.of(slot), error)).collect();
+        let errors: OrderedMap<_, _> =
+            timeouts.map(|(slot, error)| (map.partitions.of(slot), error)).collect();
         for index in self.batch.sent..self.batch.entries.len() {
             if let Entry { ticket, spec, kind: Kind::Read, slots: Slots::One(slot), .. } =
                 self.batch.entries[index]

@@ -12,9 +12,9 @@ use super::{Batch, Entry, Kind, gap};
 use crate::replies::ReplyQueue;
 use crate::session::Handed;
 use crate::{Host, PIPELINE_MAX, Slots, Ticket};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::ErrorClass;
 use ringfort_ring::Slot;
-use std::collections::BTreeMap;
 
 /// How often the parts of a read may fail to fit together before it becomes a transaction.
 const TEARS_MAX: u8 = 2;
@@ -49,12 +49,19 @@ pub(super) struct SentReads {
     /// The number of reads behind a cut whose replies have yet to arrive.
     stale: usize,
     /// The replies to the reads whose partitions have not answered in time, by slot.
-    pub(super) timeouts: BTreeMap<Slot, Vec<u8>>,
+    pub(super) timeouts: OrderedMap<Slot, Vec<u8>>,
 }
 
 impl Default for SentReads {
     fn default() -> Self {
-        Self { room: 0, limit: PIPELINE_MAX, first: 0, is_atomic: false, stale: 0, timeouts: BTreeMap::new() }
+        Self {
+            room: 0,
+            limit: PIPELINE_MAX,
+            first: 0,
+            is_atomic: false,
+            stale: 0,
+            timeouts: OrderedMap::new(),
+        }
     }
 }
 

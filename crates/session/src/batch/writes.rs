@@ -14,11 +14,11 @@ use crate::replies::ReplyQueue;
 use crate::session::{Handed, Pending};
 use crate::{Args, Host, PIPELINE_MAX, Slots, Ticket};
 use core::ops::Range;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::decode::split_whole;
 use ringfort_resp::{Command, CommandSpec, ErrorClass};
 use ringfort_ring::Slot;
 use ringfort_wire::script::CROSSES_SLOTS;
-use std::collections::BTreeMap;
 
 /// The commits that a transaction over several slots takes one after the other. Writes that need no more go one by one.
 const TRANSACTION_COMMITS: usize = 3;
@@ -147,7 +147,7 @@ impl Batch {
     pub(super) fn join_writes(
         &mut self,
         replies: &ReplyQueue,
-        pending: &mut BTreeMap<Ticket, Pending>,
+        pending: &mut OrderedMap<Ticket, Pending>,
         is_limited: bool,
         connection: &Connection,
         host: &dyn Host,

@@ -5,9 +5,9 @@ use super::load::Sender;
 use super::slow_log::SlowEntry;
 use core::cmp::Reverse;
 use core::fmt::Write as _;
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::ClusterMap;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 
 /// Number of newest and of slowest commands, of hot keys and of kinds of error that the page gets from each port.
 const SHOWN: usize = 10;
@@ -31,7 +31,7 @@ impl Clients {
 
     /// Lists the hosts and users with the most connections, each with its commonest client name and its number of `names`.
     fn connections_json(&self) -> Value {
-        let mut holders = BTreeMap::<_, BTreeMap<String, usize>>::new();
+        let mut holders = OrderedMap::<_, OrderedMap<String, usize>>::new();
         for sender in self.records().iter().map(|record| Sender::of(record)) {
             *holders
                 .entry((sender.host().to_owned(), sender.user))

@@ -14,9 +14,9 @@ use crate::protected_mode;
 use core::sync::atomic::AtomicBool;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use parking_lot::{Mutex, MutexGuard};
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::acl::{DEFAULT_USER, OPEN_LINE, PasswordHash, Rights, User, restrictions_without};
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 /// The process-wide state of admissions.
@@ -32,7 +32,7 @@ pub(super) struct Admissions {
 struct Access {
     epoch: u64,
     users_version: u64,
-    accounts: BTreeMap<String, Arc<Account>>,
+    accounts: OrderedMap<String, Arc<Account>>,
     /// Whether protected mode keeps other machines out: it is on, and no password is needed.
     is_local_only: bool,
     /// The commands that no user may send.

@@ -3,8 +3,9 @@
 use super::{Clients, printable};
 use crate::stats::Traffic;
 use core::cmp::Reverse;
+use ringfort_ordered::OrderedMap;
 use serde::Serialize;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// Time between two calls of [`Clients::record_history`], s.
 pub const HISTORY_INTERVAL_S: u64 = 5;
@@ -37,13 +38,13 @@ pub(super) struct History {
     /// The errors of each interval, oldest first.
     errors: VecDeque<Errors>,
     /// The numbers of errors at the end of the last interval, by kind.
-    counted_errors: BTreeMap<String, u64>,
+    counted_errors: OrderedMap<String, u64>,
 }
 
 impl History {
     /// Returns the errors of the last hour by kind, the most recent first.
     pub(super) fn errors_by_kind(&self) -> Vec<Errors> {
-        let mut kinds = BTreeMap::new();
+        let mut kinds = OrderedMap::new();
         for Errors { kind, count, last_s } in self.errors.iter().rev() {
             let new = || Errors { kind: printable(kind.as_bytes()), count: 0, last_s: *last_s };
             kinds.entry(kind).or_insert_with(new).count += count;
@@ -53,7 +54,7 @@ impl History {
         kinds
     }
 
-    fn push(&mut self, end_s: u64, now: Traffic, errors: BTreeMap<String, u64>, connections: u64) {
+    fn push(&mut self, end_s: u64, now: Traffic, errors: OrderedMap<String, u64>, connections: u64) {
         let before = core::mem::replace(&mut self.counted, now);
         let mut latency = now.latency;
         latency.buckets.iter_mut().zip(before.latency.buckets).for_each(|(now, before)| *now -= before);
@@ -76,7 +77,7 @@ impl History {
     }
 
     /// Records the kinds of the errors since the last interval, and returns the number of these errors.
-    fn push_errors(&mut self, end_s: u64, now: BTreeMap<String, u64>) -> u64 {
+    fn push_errors(&mut self, end_s: u64, now: OrderedMap<String, u64>) -> u64 {
         let before = core::mem::replace(&mut self.counted_errors, now);
         let mut new = Vec::new();
         for (kind, total) in &self.counted_errors {
@@ -102,7 +103,7 @@ impl Clients {
     pub fn record_history(&self, end_s: u64) {
         // Lock before reading the counters, so that those of a later interval are never smaller.
         let mut history = self.history.lock();
-        let mut errors = BTreeMap::new();
+        let mut errors = OrderedMap::new();
         self.workers.iter().for_each(|worker| worker.stats.add_errors_to(&mut errors));
         history.push(end_s, self.traffic(), errors, self.open());
         drop(history);

@@ -20,8 +20,8 @@ use crate::stats::Traffic;
 use core::sync::atomic::Ordering::Relaxed;
 use core::sync::atomic::{AtomicBool, AtomicU64};
 use parking_lot::Mutex;
+use ringfort_ordered::OrderedSet;
 use ringfort_ring::{ImpliedTags, Slot};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The page samples one in this many commands. A sample allocates, and all of them must stay below 2 % of a GET.
@@ -72,7 +72,7 @@ pub(crate) struct Options {
     /// One in this many commands is sampled; 1 to 2^31.
     pub(crate) ratio: u64,
     /// The slots to track. Empty for all.
-    pub(crate) slots: BTreeSet<u16>,
+    pub(crate) slots: OrderedSet<u16>,
     /// The cluster's rule for the slots of keys.
     pub(crate) tags: ImpliedTags,
 }
@@ -364,7 +364,7 @@ mod tests {
     #[test]
     fn a_tracking_ends_at_its_time() {
         let worker = Clients::new(1, Default::default()).worker(0);
-        let slots = BTreeSet::from([ringfort_testing::slot_of(b"k0").0]);
+        let slots = OrderedSet::from([ringfort_testing::slot_of(b"k0").0]);
         assert!(worker.start_tracking(Options {
             has_cpu: true,
             has_net: true,

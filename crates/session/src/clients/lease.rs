@@ -7,8 +7,8 @@ use super::{Clients, Record, WorkerClients};
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use core::sync::atomic::{AtomicBool, AtomicU64};
 use parking_lot::Mutex;
+use ringfort_ordered::OrderedSet;
 use ringfort_wire::ClusterMap;
-use std::collections::BTreeSet;
 
 /// The end of the lease of a port that needs none: that of a single server.
 pub(super) const NO_LEASE_NEEDED: u64 = u64::MAX;
@@ -32,7 +32,7 @@ pub(super) struct PortLease {
     /// The epoch that a worker's map must have under the lease.
     epoch: AtomicU64,
     /// The ids of the connections to signal at the next [`Clients::publish_lease`].
-    waiting: Mutex<BTreeSet<u64>>,
+    waiting: Mutex<OrderedSet<u64>>,
 }
 
 impl Default for PortLease {

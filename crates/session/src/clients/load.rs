@@ -9,10 +9,11 @@ use super::{HISTORY_INTERVAL_S, Record, printable};
 use crate::random::Random;
 use core::cmp::Reverse;
 use parking_lot::Mutex;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::{PartitionCount, Slot};
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// How long an interval is kept after its end, ms.
@@ -217,7 +218,7 @@ fn groups<'a, K: Ord>(
     entries: &[&'a Entry],
     key: impl Fn(&'a Entry) -> Option<K>,
 ) -> Vec<(K, Vec<&'a Entry>)> {
-    let mut groups = BTreeMap::<K, Vec<_>>::new();
+    let mut groups = OrderedMap::<K, Vec<_>>::new();
     for (key, entry) in entries.iter().filter_map(|entry| Some((key(entry)?, *entry))) {
         groups.entry(key).or_default().push(entry);
     }

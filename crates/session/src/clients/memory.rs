@@ -11,7 +11,7 @@ use crate::Ticket;
 use core::sync::atomic::Ordering::Relaxed;
 use core::sync::atomic::{AtomicU64, AtomicUsize};
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 use std::sync::Arc;
 
 /// Bytes of replies that a client may have however short memory is.
@@ -104,7 +104,7 @@ pub(super) struct SharedMemory {
     wait_until_us: AtomicU64,
     /// The clients of a node's own port that have no room for further replies, by worker and key. The value is the one
     /// read that may have a large reply nevertheless.
-    limited: Mutex<BTreeMap<(usize, u64), Option<Ticket>>>,
+    limited: Mutex<OrderedMap<(usize, u64), Option<Ticket>>>,
 }
 
 /// A view of the memory of all clients of a process.

@@ -2,8 +2,8 @@
 
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::hub::Topic;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Why a subscriber or monitor is disconnected.
@@ -16,7 +16,7 @@ pub(crate) enum DisconnectReason {
 }
 
 /// Names, each with its number of subscribers.
-type Names = BTreeMap<Arc<[u8]>, u64>;
+type Names = OrderedMap<Arc<[u8]>, u64>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Pushes {

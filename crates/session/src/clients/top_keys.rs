@@ -3,14 +3,14 @@
 //! A full table subtracts its median from every sum, and drops the keys that have nothing left. A sum is therefore never
 //! too high, and too low by at most 1/256 of the total weight. Up to 512 different keys are counted exactly.
 
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 
 /// Most keys in a table.
 const KEYS_MAX: usize = 512;
 
 /// The summed weights of the heaviest keys.
 #[derive(Debug, Default)]
-pub(crate) struct TopKeys(BTreeMap<Vec<u8>, u64>);
+pub(crate) struct TopKeys(OrderedMap<Vec<u8>, u64>);
 
 impl TopKeys {
     pub(super) fn add(&mut self, key: &[u8], weight: u64) {

@@ -3,9 +3,9 @@
 use super::Query;
 use core::cmp::Reverse;
 use core::fmt;
+use ringfort_ordered::OrderedMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 
 /// Keys in the reply to RINGFORT BIGKEYS, as on a node.
 const LARGEST_KEYS: usize = 32;
@@ -59,13 +59,13 @@ pub struct Answers {
     /// The id of every node, with its own answer once that is there.
     nodes: Vec<(String, Option<String>)>,
     /// Each proxy with its answer, by its port id.
-    proxies: BTreeMap<u64, (ProxyIdentity, ProxyAnswer)>,
+    proxies: OrderedMap<u64, (ProxyIdentity, ProxyAnswer)>,
 }
 
 impl Answers {
     /// Awaits the nodes with these ids.
     pub fn new(nodes: impl Iterator<Item = String>) -> Self {
-        Self { nodes: nodes.map(|id| (id, None)).collect(), proxies: BTreeMap::new() }
+        Self { nodes: nodes.map(|id| (id, None)).collect(), proxies: OrderedMap::new() }
     }
 
     /// Adds a frame from the node with this index.

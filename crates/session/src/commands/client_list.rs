@@ -4,9 +4,9 @@ use crate::clients::{Clients, Kind, Record, WorkerClients};
 use crate::connection::{Connection, Outcome, SYNTAX, integer, text};
 use crate::session::NAMES_MAX;
 use crate::{Args, Host};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::ReplyWriter;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Most bytes of a filter's value that are compared. No address or user has a name that long.
@@ -94,7 +94,7 @@ impl ListFilter {
     pub(super) fn lines(&self, clients: &WorkerClients, others: &str) -> String {
         let (mut lines, others) = (String::new(), others.split_inclusive('\n'));
         if let Self::Ids(ids) = self {
-            let others: BTreeMap<_, _> = others.map(|line| (field(line, "id="), line)).collect();
+            let others: OrderedMap<_, _> = others.map(|line| (field(line, "id="), line)).collect();
             for id in ids {
                 match clients.all().record(*id) {
                     Some(record) => record.write_line(clients.now_us(), &mut lines),

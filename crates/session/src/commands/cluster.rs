@@ -6,12 +6,12 @@ use crate::connection::{NOT_INTEGER, Outcome, integer, text};
 use crate::{Args, Host};
 use announced::Announced;
 use core::fmt::Write as _;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionId, SLOTS, Slot};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::MapNode;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use twox_hash::XxHash3_64;
 
 /// Executes a CLUSTER subcommand. `proxy_address` is the address to advertise if the host is a proxy.
@@ -116,7 +116,9 @@ pub fn map_json<'a>(map: &ClusterMap, leader_of: impl Fn(PartitionId) -> Option<
     let shown = Shown {
         // Leave out the settings, which include the password, and the users.
         map: ClusterMap {
-            settings: BTreeMap::from_iter(last_restore.map(|(name, number)| (name.clone(), number.clone()))),
+            settings: OrderedMap::from_iter(
+                last_restore.map(|(name, number)| (name.clone(), number.clone())),
+            ),
             ..map.without_functions().without_access_changes().without_users()
         },
         placement: placement.collect(),
@@ -427,6 +429,6 @@ mod tests {
             serde_json::json!({"replicas": ["n1", "n2", "n3"], "leader": map.groups[0].leader})
         );
         let read: ClusterMap = serde_json::from_str(&shown).expect("a map");
-        assert_eq!(read, ClusterMap { settings: BTreeMap::new(), ..map });
+        assert_eq!(read, ClusterMap { settings: OrderedMap::new(), ..map });
     }
 }

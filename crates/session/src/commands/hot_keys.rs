@@ -4,9 +4,9 @@ use crate::clients::WorkerClients;
 use crate::clients::hot_keys::{Moment, Options, Sampled, Tracking};
 use crate::connection::{Outcome, SYNTAX, integer};
 use crate::{Args, Host};
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::{CommandSpec, ReplyWriter};
 use ringfort_ring::{SLOTS, Slot};
-use std::collections::BTreeSet;
 
 const RUNNING: &str = "ERR hotkey tracking session already in progress";
 const STOP_FIRST: &str = "ERR hotkey tracking session in progress, stop tracking first";
@@ -58,7 +58,7 @@ fn options(args: Args<'_>, host: &dyn Host, now_us: u64) -> Result<Options, Stri
     }
     let tags = crate::dispatch::implied_tags(host).clone();
     let mut options =
-        Options { has_cpu, has_net, count: 10, until_us: u64::MAX, ratio: 1, slots: BTreeSet::new(), tags };
+        Options { has_cpu, has_net, count: 10, until_us: u64::MAX, ratio: 1, slots: OrderedSet::new(), tags };
     while !rest.is_empty() {
         let [word, value, after @ ..] = rest else { return Err(SYNTAX.to_owned()) };
         rest = after;
@@ -89,8 +89,8 @@ fn up_to(max: i64, arg: &[u8], error: &'static str) -> Result<u64, &'static str>
     integer(arg).filter(|number| (1..=max).contains(number)).map(i64::cast_unsigned).ok_or(error)
 }
 
-fn parse_slots(args: &[&[u8]], host: &dyn Host) -> Result<BTreeSet<u16>, String> {
-    let mut slots = BTreeSet::new();
+fn parse_slots(args: &[&[u8]], host: &dyn Host) -> Result<OrderedSet<u16>, String> {
+    let mut slots = OrderedSet::new();
     for arg in args {
         let slot = integer(arg).and_then(|slot| u16::try_from(slot).ok()).filter(|slot| *slot < SLOTS);
         let slot = slot.ok_or("ERR Invalid or out of range slot")?;
@@ -152,7 +152,7 @@ fn write(tracking: &Tracking, end: &Moment, sampled: &Sampled, out: &mut ReplyWr
 }
 
 /// Writes each run of consecutive slots as its first and its last, or as its only slot.
-fn write_ranges(slots: &BTreeSet<u16>, out: &mut ReplyWriter<'_>) {
+fn write_ranges(slots: &OrderedSet<u16>, out: &mut ReplyWriter<'_>) {
     let slots: Vec<u16> =
         if slots.is_empty() { (0..SLOTS).collect() } else { slots.iter().copied().collect() };
     let runs = slots.chunk_by(|slot, next| slot + 1 == *next);

@@ -10,11 +10,11 @@ use crate::multi::transaction::Transaction;
 use crate::replies::ReplyQueue;
 use crate::{Args, Ticket};
 use core::mem::{replace, take};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_ring::Slot;
 use ringfort_wire::frame::{Reader, put_bytes};
 use ringfort_wire::hub::key_hash;
-use std::collections::BTreeMap;
 
 /// Number of buckets into which reads in flight are grouped by key hash.
 const BUCKETS: usize = 32;
@@ -23,7 +23,7 @@ const BUCKETS: usize = 32;
 const OWED_MAX: usize = 1024;
 const OWED_BYTES_MAX: usize = 128 << 10;
 
-type Owed = BTreeMap<Option<Box<[u8]>>, u64>;
+type Owed = OrderedMap<Option<Box<[u8]>>, u64>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Cache {

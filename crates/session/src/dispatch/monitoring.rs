@@ -10,10 +10,10 @@ use crate::connection::Connection;
 use crate::multi::transaction::{Step, Transaction};
 use crate::session::Pending;
 use crate::{Args, Host, Ticket};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::reply::{self, Item};
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_wire::monitored::{self, List};
-use std::collections::BTreeMap;
 
 /// What MONITOR shows in place of a client's address for the commands of a script.
 const SCRIPT_ADDRESS: &str = "lua";
@@ -84,7 +84,7 @@ impl Connection {
     }
 
     /// Shows the lines that are still held when the session ends. Their commands run although nobody gets the reply.
-    pub(crate) fn show_held_lines(&self, pending: &BTreeMap<Ticket, Pending>) {
+    pub(crate) fn show_held_lines(&self, pending: &OrderedMap<Ticket, Pending>) {
         for pending in pending.values() {
             match pending {
                 Pending::Script(job) if job.monitor_line.is_some() => self.show(&job.monitor_line),

@@ -1,7 +1,8 @@
 //! The newest events of each kind that a process has recorded or received.
 
 use super::{Event, EventKind};
-use std::collections::{BTreeMap, VecDeque};
+use ringfort_ordered::OrderedMap;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Most events of one kind. One more replaces the one that has not changed for the longest time.
@@ -57,13 +58,13 @@ impl Episode {
 pub struct Journal {
     source: String,
     /// Each kind's entries, in the order of their versions.
-    kinds: BTreeMap<EventKind, VecDeque<Entry>>,
+    kinds: OrderedMap<EventKind, VecDeque<Entry>>,
     /// Raised at each change.
     version: u64,
     /// Whether some entry's count may be missing from the log.
     has_unlogged: bool,
     /// The open episodes, each with the time of its last refusal.
-    episodes: BTreeMap<Episode, u64>,
+    episodes: OrderedMap<Episode, u64>,
 }
 
 #[derive(Debug)]
@@ -81,10 +82,10 @@ impl Journal {
     pub(super) const fn new() -> Self {
         Self {
             source: String::new(),
-            kinds: BTreeMap::new(),
+            kinds: OrderedMap::new(),
             version: 0,
             has_unlogged: false,
-            episodes: BTreeMap::new(),
+            episodes: OrderedMap::new(),
         }
     }
 
@@ -150,7 +151,7 @@ impl Journal {
 
     /// Takes the events that are due for the log, in the order of their last changes.
     fn take_due(&mut self, now_ms: u64) -> Vec<Arc<Event>> {
-        let mut due = BTreeMap::new();
+        let mut due = OrderedMap::new();
         for entries in self.kinds.values_mut() {
             let mut is_later_due = false;
             for entry in entries.iter_mut().rev().filter(|entry| !entry.is_logged) {
@@ -208,7 +209,7 @@ impl Journal {
     fn refusing_within(&self, age_ms: u64, now_ms: u64) -> Vec<String> {
         let (kind, start, end) = Episode::TooManyClients.describe();
         let events = self.kinds.get(&kind).into_iter().flatten().map(|entry| &*entry.event);
-        let mut last: BTreeMap<&str, &Event> = BTreeMap::new();
+        let mut last: OrderedMap<&str, &Event> = OrderedMap::new();
         for event in events.filter(|event| event.text == start || event.text == end) {
             last.insert(&event.source, event);
         }

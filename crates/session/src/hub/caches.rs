@@ -20,10 +20,10 @@ use crate::commands::tracking::TrackingOptions;
 use crate::link::LinkId;
 use cached_keys::{CachedKey, CachedKeys, KeyId};
 use core::mem::{replace, take};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_wire::carried::reports;
 use ringfort_wire::hub::{HubEvent, HubRequest, Topic, key_hash};
 use ringfort_wire::leads::LeaderTerm;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// How long an answered probe keeps caches valid, µs. Even with the wait for a sweep and a slow clock, the total stays
 /// below a second.
@@ -71,24 +71,24 @@ struct Author {
 
 #[derive(Debug, Default)]
 pub(super) struct Caches {
-    clients: BTreeSet<u64>,
+    clients: OrderedSet<u64>,
     starts: Vec<Start>,
     keys: CachedKeys,
     /// Keys that were dropped in this turn without having changed. Their readers still need an invalidation.
     evicted: Vec<CachedKey>,
     /// The sizes of `keys` that INFO shows.
     counted: [usize; 2],
-    trusts: BTreeMap<u16, Trust>,
+    trusts: OrderedMap<u16, Trust>,
     has_lost: bool,
     /// The keys changed in this turn, by prefix id. Each has the client that changed it, if only one did and it is
     /// known.
-    broadcasts: BTreeMap<u64, BTreeMap<Vec<u8>, Option<u64>>>,
+    broadcasts: OrderedMap<u64, OrderedMap<Vec<u8>, Option<u64>>>,
     /// Whether BCAST clients must get a full invalidation in this turn.
     is_flush_due: bool,
     /// Clients with invalidations to repeat after their replies.
-    owed: BTreeSet<u64>,
+    owed: OrderedSet<u64>,
     /// The NOLOOP client of each recently answered request, by link and request id.
-    authors: BTreeMap<(LinkId, u64), Author>,
+    authors: OrderedMap<(LinkId, u64), Author>,
 }
 
 impl Hub {
@@ -401,7 +401,7 @@ impl Hub {
             }
         }
         if take(is_flush_due) {
-            for client in self.subscribed_names.prefix_members().collect::<BTreeSet<_>>() {
+            for client in self.subscribed_names.prefix_members().collect::<OrderedSet<_>>() {
                 if clients.session(client).is_some_and(|session| session.invalidate(None)) {
                     owed.insert(client);
                 }

@@ -13,10 +13,10 @@ use super::pubsub::subscribed_names::{EVERYWHERE, split_place};
 use super::split::Factor;
 use crate::link::LinkId;
 use core::mem::take;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::hub::{HubEvent, HubRequest};
-use std::collections::BTreeMap;
 
 /// After this much silence nothing is sent on a link until it delivers something again, µs. This bounds the link's
 /// output.
@@ -41,7 +41,7 @@ struct Link {
     state: State,
     output: Vec<u8>,
     /// The places whose subscriptions are sent on this link, each with the serial at which that started.
-    carries: BTreeMap<u16, u64>,
+    carries: OrderedMap<u16, u64>,
     needs_sync: bool,
     synced: u64,
     received_us: u64,
@@ -49,7 +49,7 @@ struct Link {
 
 #[derive(Debug, Default)]
 pub(super) struct Links {
-    up: BTreeMap<LinkId, Link>,
+    up: OrderedMap<LinkId, Link>,
     /// The nodes that hold a replica, indexed by partition.
     replicas: Vec<Vec<NodeId>>,
     /// The factor of the open attempt to split.
@@ -149,7 +149,7 @@ impl Hub {
             workers,
             state: State::Fresh,
             output: Vec::new(),
-            carries: BTreeMap::new(),
+            carries: OrderedMap::new(),
             needs_sync: false,
             synced: 0,
             received_us: 0,

@@ -16,11 +16,11 @@ use super::{Hub, HubClients};
 use crate::link::LinkId;
 use core::mem::take;
 use core::ops::Range;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::PartitionCount;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::hub::HubEvent;
 use ringfort_wire::map::split::{first_index, splits_of, without_splits};
-use std::collections::BTreeMap;
 
 /// Longest wait for the seals, µs. They were sent before the split was decided, so only a failure delays them this long.
 const SEALS_US: u64 = 1_000_000;
@@ -35,7 +35,7 @@ pub(super) struct Split {
     incarnation_max: u32,
     decided: Option<Box<Decided>>,
     /// The bodies of the events from each worker that has a newer count.
-    early: BTreeMap<LinkId, Vec<Vec<u8>>>,
+    early: OrderedMap<LinkId, Vec<Vec<u8>>>,
     early_bytes: usize,
 }
 

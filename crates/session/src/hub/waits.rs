@@ -32,10 +32,10 @@ use crate::clients::Unblock;
 use crate::commands::blocking::{Goal, Timeout, Wait};
 use crate::link::LANE_SILENCE_US;
 use core::mem::take;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::error_reply;
 use ringfort_ring::PartitionCount;
 use ringfort_wire::hub::{HubEvent, HubRequest, WAIT_ENTRIES_BYTES_MAX};
-use std::collections::{BTreeMap, BTreeSet};
 use waiter::{WaitEntry, Waiter};
 
 /// How long an unresponsive partition may delay a waiter's other keys, µs. A failover takes less.
@@ -71,22 +71,22 @@ impl Next {
 #[derive(Debug, Default)]
 pub(super) struct Waits {
     /// The waiters by number. Numbers increase, so the oldest waiter comes first.
-    waiters: BTreeMap<u64, Box<Waiter>>,
-    by_client: BTreeMap<u64, u64>,
+    waiters: OrderedMap<u64, Box<Waiter>>,
+    by_client: OrderedMap<u64, u64>,
     last_waiter: u64,
     last_offer: u64,
     bytes: usize,
     /// Numbers of the waiters to process in the next turn. May contain duplicates.
     woken: Vec<u64>,
     /// The wake-up time in µs and the number of each waiter.
-    timers: BTreeSet<(u64, u64)>,
+    timers: OrderedSet<(u64, u64)>,
     /// Waiters that hold an offer but may not claim during CLIENT PAUSE. Meanwhile their offers lapse and go to other
     /// clients.
-    paused: BTreeSet<u64>,
+    paused: OrderedSet<u64>,
     /// Partitions whose leader term has ended or started, so that their wait entries must be registered again.
-    moved: BTreeSet<u16>,
+    moved: OrderedSet<u16>,
     /// Partitions that a waiter has found without a leader, with the time at which that was first noticed.
-    leaderless_since_us: BTreeMap<u16, u64>,
+    leaderless_since_us: OrderedMap<u16, u64>,
     /// Whether the process is about to end.
     pub(super) is_stopping: bool,
     claims: claims::Claims,

@@ -3,16 +3,16 @@
 //! The EVAL stores its script only in its own partition, so a distributed transaction may need it in another.
 
 use ringfort_lua::Sha;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::Command;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
-use std::collections::BTreeMap;
 
 /// An index of the scripts among a transaction's encoded commands. It is built on demand, and hashes each script once.
 #[derive(Debug, Default)]
 pub(super) struct Evaluated {
     /// The offset of an EVAL of each script.
-    offsets: BTreeMap<Sha, usize>,
+    offsets: OrderedMap<Sha, usize>,
     /// Bytes of the commands that have been indexed.
     indexed_bytes: usize,
 }

@@ -2,9 +2,9 @@
 //! client: EXEC carries the versions back to the partition.
 
 use crate::Args;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{ErrorClass, reply};
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion};
-use std::collections::BTreeMap;
 
 /// Most bytes of the keys that one connection watches; each counts [`KEY_COST_BYTES`] more than its length.
 const WATCHED_BYTES_MAX: usize = 8 << 20;
@@ -15,7 +15,7 @@ const TOO_MANY: &str = "ERR too many keys are watched; end the transaction with 
 #[derive(Debug, Default)]
 pub(crate) struct Watched {
     /// The version at WATCH, by database and key.
-    keys: BTreeMap<(u8, Vec<u8>), WatchedVersion>,
+    keys: OrderedMap<(u8, Vec<u8>), WatchedVersion>,
     pub(crate) bytes: usize,
     /// Whether a WATCH has failed. The next EXEC must then abort: a pipelining client has already sent it, and relies
     /// on the check.

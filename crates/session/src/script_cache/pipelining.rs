@@ -3,7 +3,7 @@
 //! Only connections with the order `key` ask. It describes texts rather than what the partitions store, so it outlives SCRIPT FLUSH.
 
 use super::Reach;
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 use twox_hash::XxHash3_64;
 
 /// Most scripts that a worker remembers. Forgetting one that stays costs one wait.
@@ -41,7 +41,7 @@ pub(crate) enum Record {
 
 #[derive(Debug, Default)]
 pub(crate) struct Pipelining {
-    records: BTreeMap<ScriptUse, Record>,
+    records: OrderedMap<ScriptUse, Record>,
 }
 
 impl Pipelining {

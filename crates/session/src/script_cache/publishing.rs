@@ -4,7 +4,7 @@
 //! pipelines down for ever.
 
 use super::ScriptUse;
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 
 /// Most scripts in each table. A full one is cleared.
 const SCRIPTS_MAX: usize = 1 << 14;
@@ -20,8 +20,8 @@ struct Runs {
 #[derive(Debug, Default)]
 pub(crate) struct Publishing {
     /// Whether each text names PUBLISH.
-    texts: BTreeMap<ScriptUse, bool>,
-    runs: BTreeMap<ScriptUse, Runs>,
+    texts: OrderedMap<ScriptUse, bool>,
+    runs: OrderedMap<ScriptUse, Runs>,
 }
 
 impl Publishing {
@@ -44,7 +44,7 @@ impl Publishing {
     }
 }
 
-fn with_room<T>(table: &mut BTreeMap<ScriptUse, T>) -> &mut BTreeMap<ScriptUse, T> {
+fn with_room<T>(table: &mut OrderedMap<ScriptUse, T>) -> &mut OrderedMap<ScriptUse, T> {
     if table.len() >= SCRIPTS_MAX {
         table.clear();
     }

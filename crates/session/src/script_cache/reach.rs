@@ -5,8 +5,8 @@
 
 use core::ops::BitOrAssign;
 use ringfort_lua::Flags;
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::{Command, commands};
-use std::collections::BTreeSet;
 
 /// Bits for each property in the integer of a `ScriptCount` reply. The integers of all partitions can then be added.
 const COUNT_BITS: u32 = 15;
@@ -32,7 +32,7 @@ impl Reach {
     pub fn of(text: &[u8]) -> Self {
         let mut reach = Self::of_flags(Flags::of(text).ok().flatten().unwrap_or_default());
         // The variables that were given a value like that of a built key. `redis` and `server` begin the calls.
-        let mut built = BTreeSet::from([&b"ARGV"[..], b"args", b"redis", b"server"]);
+        let mut built = OrderedSet::from([&b"ARGV"[..], b"args", b"redis", b"server"]);
         // `before` precedes the present name, together with the names and dots that lead to it.
         let (mut tokens, mut before, mut last) = (Tokens(text), Token::Symbol(b';'), Token::Symbol(b';'));
         while let Some(token) = tokens.next() {
@@ -67,7 +67,7 @@ impl Reach {
     }
 
     /// The reach of a call that follows the token `before`, and whose arguments begin at `arguments`.
-    fn of_call(before: Token<'_>, mut arguments: Tokens<'_>, built: &BTreeSet<&[u8]>) -> Self {
+    fn of_call(before: Token<'_>, mut arguments: Tokens<'_>, built: &OrderedSet<&[u8]>) -> Self {
         let Some(Token::Text(name)) = arguments.next() else { return Self::default() };
         let Some(spec) = commands::lookup(name) else { return Self::default() };
         match spec.command {
@@ -121,13 +121,13 @@ impl BitOrAssign for Reach {
 }
 
 /// Whether the expression at `tokens` is `ipairs(TABLE)`, or a similar call, with a built table.
-fn iterates_built(mut tokens: Tokens<'_>, built: &BTreeSet<&[u8]>) -> bool {
+fn iterates_built(mut tokens: Tokens<'_>, built: &OrderedSet<&[u8]>) -> bool {
     tokens.nth(1) == Some(Token::Symbol(b'(')) && is_built(tokens, built)
 }
 
 /// Whether the expression at `tokens` is a string, a concatenation or a command's reply, or begins with one of the
 /// variables `built`.
-fn is_built(mut tokens: Tokens<'_>, built: &BTreeSet<&[u8]>) -> bool {
+fn is_built(mut tokens: Tokens<'_>, built: &OrderedSet<&[u8]>) -> bool {
     match tokens.next() {
         Some(Token::Text(_)) => return true,
         Some(Token::Name(name)) if built.contains(name) || name.ends_with(b"call") => return true,

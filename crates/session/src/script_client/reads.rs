@@ -4,11 +4,11 @@
 //! tracking changes no outcome.
 
 use super::ScriptClient;
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::CommandSpec;
 use ringfort_ring::ImpliedTags;
 use ringfort_wire::carried::reports;
 use ringfort_wire::hub::NAME_BYTES_MAX;
-use std::collections::BTreeSet;
 
 /// Most bytes that one run lists, with [`ENTRY_BYTES`] more for each key. Beyond that the whole cache is invalidated.
 const LISTED_BYTES_MAX: usize = 64 << 10;
@@ -17,7 +17,7 @@ const ENTRY_BYTES: usize = 64;
 #[derive(Debug)]
 pub(super) struct ReportedReads {
     /// The declared keys and the listed ones.
-    known: BTreeSet<Box<[u8]>>,
+    known: OrderedSet<Box<[u8]>>,
     listed_bytes: usize,
 }
 

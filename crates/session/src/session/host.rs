@@ -25,7 +25,7 @@ pub trait Host {
     /// The node whose client port this is; `None` for a proxy.
     fn my_node(&self) -> Option<&NodeId>;
     /// The nodes that do not answer this one, or are stopping.
-    fn failed_nodes(&self) -> std::collections::BTreeSet<NodeId> {
+    fn failed_nodes(&self) -> ringfort_ordered::OrderedSet<NodeId> {
         Default::default()
     }
     /// Whether the setting `atomic-multikey` is on. A host that serves many such commands should keep the answer at hand.
@@ -56,7 +56,7 @@ pub trait Host {
         Vec::new()
     }
     /// Returns the counters of each database that has keys behind this process's port.
-    fn databases(&self) -> std::collections::BTreeMap<u8, DatabaseCounters> {
+    fn databases(&self) -> ringfort_ordered::OrderedMap<u8, DatabaseCounters> {
         Default::default()
     }
     /// Returns the number of scripts and their size in bytes, for the partition that has the most.

@@ -2,9 +2,9 @@
 //!
 //! The rows stay JSON, because nodes of other versions send other fields. Each gets the name of its `port`.
 
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Most rows of a list.
 const ROWS: usize = 8;
@@ -106,20 +106,20 @@ pub(super) fn rank(report: &str, now_ms: u64) -> serde_json::Result<Value> {
 /// After a change of leader, two nodes may have found one large key. Names that are cut all stay, because those of two
 /// keys may look the same.
 pub(crate) fn drop_repeated_keys(keys: &mut Vec<Value>) {
-    let mut seen = BTreeSet::new();
+    let mut seen = OrderedSet::new();
     keys.retain(|key| {
         key["omitted_name_bytes"].is_u64() || seen.insert(json!([key["database"], key["key"]]).to_string())
     });
 }
 
 fn drop_repeated(rows: &mut Vec<Value>, identity: impl Fn(&Value) -> Value) {
-    let mut seen = BTreeSet::new();
+    let mut seen = OrderedSet::new();
     rows.retain(|row| seen.insert(identity(row).to_string()));
 }
 
 /// Adds up the `amount` of the rows with an equal `field`, and ranks the sums. The other fields are those of the largest part.
 fn highest_sums(rows: Vec<Value>, field: &str, amount: &str) -> Vec<Value> {
-    let mut sums = BTreeMap::<String, Value>::new();
+    let mut sums = OrderedMap::<String, Value>::new();
     for row in sorted(rows, amount) {
         let add = |sum: &mut Value| sum[amount] = json!((number(sum, amount) + number(&row, amount)) as u64);
         sums.entry(row[field].to_string()).and_modify(add).or_insert(row);

@@ -1,8 +1,8 @@
 //! `WithCopiedKeys`: fills a scratch store, executes a command there, and answers with what the command has changed.
 
 use core::cell::RefCell;
-use std::collections::{BTreeMap, btree_map::Entry};
 
+use ringfort_ordered::{OrderedMap, map::Entry};
 use ringfort_resp::{Command, ReplyWriter};
 
 use super::record::DecodedRecord;
@@ -42,7 +42,7 @@ impl Store {
         self.begin_task(&all_args, reply, async move |host, call| {
             let (args, copied_keys) = call.args.split_at(args_len);
             let mut scratch =
-                Scratch { store, host, ctx, steps, value_versions: BTreeMap::new(), counted_work: 0 };
+                Scratch { store, host, ctx, steps, value_versions: OrderedMap::new(), counted_work: 0 };
             let done = scratch.run(command, args, copied_keys, call).await;
             host.borrow_mut().discard_scratch(scratch.store);
             done
@@ -58,7 +58,7 @@ struct Scratch<'a> {
     /// Steps per slice.
     steps: usize,
     /// All keys that were looked for, each with the version that it had if it is a large collection.
-    value_versions: BTreeMap<Name<'a>, Option<u64>>,
+    value_versions: OrderedMap<Name<'a>, Option<u64>>,
     /// The work of `store` that has been added to that of the whole command.
     counted_work: usize,
 }
@@ -176,7 +176,7 @@ impl<'a> Scratch<'a> {
 
     /// The keys that the command has changed, in the order of their first events, each with its encoded events.
     fn changed_keys<'b>(&'b self, changes: &'b [Change]) -> Vec<(Name<'b>, Vec<u8>)> {
-        let (mut changed, mut indexes) = (Vec::new(), BTreeMap::new());
+        let (mut changed, mut indexes) = (Vec::new(), OrderedMap::new());
         for change in changes {
             let name = Name { key: &change.key, database: change.database };
             let index = *indexes.entry(name).or_insert_with(|| {

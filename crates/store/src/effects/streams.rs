@@ -3,8 +3,7 @@
 //! Events do not tell what has become of groups and pending entries. So a stream keeps a [`Journal`] of what one command
 //! touches, and the effects give each of those things the state that it has afterwards.
 
-use std::collections::BTreeMap;
-
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, commands::is_option};
 
 use super::{EffectLog, EffectWriter, decimal, rules::Finished, values::Wanted};
@@ -116,7 +115,7 @@ impl Journal {
         out: &mut EffectWriter<'_>,
         pace: &mut Pace,
     ) {
-        let mut groups = BTreeMap::new();
+        let mut groups = OrderedMap::new();
         if self.needs_all_groups() {
             for (name, group) in stream.groups.all().1 {
                 groups.insert(group.number(), (name, group));

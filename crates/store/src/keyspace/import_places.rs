@@ -2,8 +2,7 @@
 //!
 //! A place is no key: no client sees it, and flushes and swaps leave it alone.
 
-use std::collections::BTreeMap;
-
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::ReplyWriter;
 
 use crate::{Store, error::CommandError};
@@ -12,7 +11,7 @@ use crate::{Store, error::CommandError};
 const PLACE_BYTES_MAX: usize = 64;
 
 /// The place that was last stored in each database.
-type Places = BTreeMap<u8, Box<[u8]>>;
+type Places = OrderedMap<u8, Box<[u8]>>;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ImportPlaces {

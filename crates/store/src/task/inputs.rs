@@ -2,8 +2,8 @@
 //! to be long, it is abandoned and restarted as a task.
 
 use core::{cell::RefCell, pin::pin};
-use std::collections::BTreeMap;
 
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Protocol, ReplyWriter};
 
 use super::{Boxed, Call, Pace, Started, TURNS_AT_ONCE, Task, poll};
@@ -164,7 +164,7 @@ impl<'a> Reader<'a> {
     /// Makes owned copies of the `values` of `keys`, and returns the index of each value's copy. A key that is named many
     /// times is copied once, and a long flat value is only shared.
     fn keep(&self, keys: &[&[u8]], values: &[Value<'_>]) -> (Vec<OwnedValue>, Vec<usize>) {
-        let (mut kept, mut seen) = (Vec::new(), BTreeMap::new());
+        let (mut kept, mut seen) = (Vec::new(), OrderedMap::new());
         let share = |key: &[u8]| self.store().record_of(Name { key, database: self.database })?.large_value();
         let place = |(key, value): (&&[u8], &Value<'_>)| {
             *seen.entry(value.address()).or_insert_with(|| {

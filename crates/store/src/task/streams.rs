@@ -1,7 +1,6 @@
 //! Changing streams. A command validates everything beforehand, so that the change itself cannot fail.
 
-use std::collections::BTreeMap;
-
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Protocol, ReplyWriter};
 
 use super::{Call, Pace, SEARCH, Started, TURNS_AT_ONCE, Task, at_once};
@@ -162,7 +161,7 @@ impl Store {
         Task::new(args, protocol, self.turn_steps, async move |store, call| {
             // Work on copies, so that the store holds no partial change between turns. A key that is named twice has
             // one copy.
-            let (mut copies, mut events) = (BTreeMap::new(), Vec::new());
+            let (mut copies, mut events) = (OrderedMap::new(), Vec::new());
             for name in keys.iter().map(|key| Name { key, database }) {
                 let share = || store.borrow().stream_at(name, now_ms).map(Stream::share).unwrap_or_default();
                 let copy = copies.entry(name.key).or_insert_with(share);

@@ -1,6 +1,5 @@
 //! Sends changes to the meta group, through the peer ports of its nodes.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -10,6 +9,7 @@ use ringfort_net::directory::Directory;
 use ringfort_net::meta_request::wait_until_everywhere;
 use ringfort_net::presence::{PeerAddress, Presence, Prober};
 use ringfort_net::{meta, peer};
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::{ErrorClass, level};
 use ringfort_wire::hello::{Channel, Hello};
 use ringfort_wire::map::ACCESS_SETTINGS;
@@ -118,7 +118,7 @@ impl MetaGroup {
     }
 
     /// Finds out what runs at each of the peer addresses.
-    pub fn probe_all(&self, addresses: BTreeSet<PeerAddress>) -> Vec<(PeerAddress, Presence)> {
+    pub fn probe_all(&self, addresses: OrderedSet<PeerAddress>) -> Vec<(PeerAddress, Presence)> {
         self.runtime.block_on(self.prober().probe_all(addresses))
     }
 

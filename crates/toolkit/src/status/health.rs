@@ -1,7 +1,7 @@
 //! Rates the cluster's health and describes its problems in sentences. Does no I/O.
 
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::level::OLDEST_SERVED;
-use std::collections::BTreeSet;
 
 use ringfort_cluster::meta::partitions_named;
 use ringfort_cluster::meta::zones::ZONE_LOST;
@@ -96,7 +96,7 @@ pub(super) fn without_majority<'a>(
     nodes: &[NodeStatus],
     partitions: &'a [PartitionStatus],
 ) -> Vec<&'a PartitionStatus> {
-    let down: BTreeSet<&NodeId> =
+    let down: OrderedSet<&NodeId> =
         nodes.iter().filter(|node| node.state == NodeState::Down).map(|node| &node.id).collect();
     let lacks_majority = |partition: &&PartitionStatus| {
         2 * partition.replicas.iter().filter(|node| down.contains(node)).count() >= partition.replicas.len()
@@ -120,7 +120,7 @@ pub(super) fn absences(
     nodes: &[NodeStatus],
     partitions: &[PartitionStatus],
     replicas: usize,
-    awaited: &BTreeSet<NodeId>,
+    awaited: &OrderedSet<NodeId>,
     down_after_s: u32,
 ) -> Vec<String> {
     let sentence = |node: &NodeStatus| {
@@ -154,7 +154,7 @@ pub(super) fn cut_off(node: &NodeId, partitions: &[PartitionStatus]) -> Option<S
 }
 
 /// Names the nodes for which a change to `fsync` waits, if there are any.
-pub fn durability_sentence(awaited: &BTreeSet<NodeId>) -> Option<String> {
+pub fn durability_sentence(awaited: &OrderedSet<NodeId>) -> Option<String> {
     let names: Vec<&str> = awaited.iter().map(|id| id.0.as_str()).collect();
     (!names.is_empty()).then(|| format!("\"fsync\" holds once the logs of {} are synced", names.join(", ")))
 }

@@ -1,14 +1,13 @@
 //! Summarises slow and failed host name lookups, in one sentence per machine. Does no I/O.
 
-use std::collections::BTreeMap;
-
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 
 use super::merge::NodeStatus;
 
 /// Maps each host name whose lookup is slow or fails to a description of the problem.
-pub(super) type Problems = BTreeMap<String, String>;
+pub(super) type Problems = OrderedMap<String, String>;
 
 /// Summarises the problems that a node reports.
 pub(super) fn of_node(map: &ClusterMap, node: &NodeId, problems: &Problems) -> Option<String> {

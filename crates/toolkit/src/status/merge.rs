@@ -2,8 +2,6 @@
 
 mod leader;
 
-use std::collections::BTreeSet;
-
 use ringfort_cluster::config::{Durability, StartKeys};
 use ringfort_cluster::meta::leaders::Succession;
 use ringfort_cluster::meta::moves::{aim_of, received};
@@ -12,6 +10,7 @@ use ringfort_cluster::meta::zones::{self, ZoneLoss};
 use ringfort_cluster::node_report::{
     self, FeedStatus, ImportStatus, LeaderAcknowledged, NodeReport, Role, Transactions,
 };
+use ringfort_ordered::OrderedSet;
 use ringfort_ring::{NodeId, PartitionId, ReplicaSet};
 use ringfort_wire::following::Fence;
 use ringfort_wire::map::MapNode;
@@ -41,8 +40,8 @@ pub struct Status {
     /// The durability that the cluster promises: `buffered` or `fsync`.
     pub durability: &'static str,
     /// The nodes for which a change to `fsync` waits.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub(crate) awaited_for_fsync: BTreeSet<NodeId>,
+    #[serde(skip_serializing_if = "OrderedSet::is_empty")]
+    pub(crate) awaited_for_fsync: OrderedSet<NodeId>,
     /// The overall health.
     pub health: Health,
     /// The state of the partitions, in one sentence.
@@ -183,7 +182,7 @@ pub struct NodeStatus {
     pub lag: Option<u64>,
     /// The peers to which the node cannot open a link.
     #[serde(skip)]
-    pub(super) unreached: BTreeSet<NodeId>,
+    pub(super) unreached: OrderedSet<NodeId>,
     /// Whether a replica on the node has diverged from its majority.
     #[serde(skip)]
     pub has_diverged: bool,
@@ -329,7 +328,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeReport>>) 
     let meta_leader = meta_leader.map(|leader| leader.node.clone());
     let waiting = recovery::waiting(&map.groups);
     let aims = map.groups.iter().map(aim_of);
-    let awaited: BTreeSet<NodeId> = aims.flat_map(|replica_set| replica_set.replicas).collect();
+    let awaited: OrderedSet<NodeId> = aims.flat_map(|replica_set| replica_set.replicas).collect();
     // Collect the problems last, since they are derived from the nodes and partitions above.
     let mut problems = health::problems(&nodes, &partitions, meta_leader.is_some(), map.feature_level);
     let replicas = partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0);
@@ -340,7 +339,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeReport>>) 
     problems.extend(health::out_of_memory(
         up.iter().filter(|answer| answer.is_out_of_memory).map(|answer| &answer.id),
     ));
-    let refusing: BTreeSet<&String> = up.iter().flat_map(|answer| &answer.refusing_ports).collect();
+    let refusing: OrderedSet<&String> = up.iter().flat_map(|answer| &answer.refusing_ports).collect();
     problems.extend(refusing.into_iter().map(|port| health::refusal(port)));
     problems.extend(health::regrowing(&map.groups));
     problems.extend(crate::status::following::problems(map.following()));

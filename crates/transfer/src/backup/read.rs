@@ -1,12 +1,11 @@
 //! Rebuilds each partition of a cut from the pinned files of one of its replicas, and turns to the others if that fails.
 
-use std::collections::BTreeMap;
-
 use anyhow::Context as _;
 use ringfort_client::routes::Pool;
 use ringfort_cluster::sort;
 use ringfort_engine::shard::backup::{Replay, ReplayError};
 use ringfort_engine::shard::machine::PartitionMachine;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::reply::Value;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_toolkit::access::cluster::{Cluster, name_of};
@@ -37,7 +36,7 @@ pub(crate) fn each_partition(
     mut take: impl FnMut(&PartitionMachine) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let mut reader =
-        Reader { cluster, cut, progress, connections: Pool::new(usize::MAX), failures: BTreeMap::new() };
+        Reader { cluster, cut, progress, connections: Pool::new(usize::MAX), failures: OrderedMap::new() };
     for partition in cluster.map.partitions.iter() {
         let machine = reader.read(partition)?;
         pins.release_through(partition);
@@ -65,7 +64,7 @@ struct Reader<'a> {
     /// The connections that have no request in flight.
     connections: Pool<Node>,
     /// How often each node has failed.
-    failures: BTreeMap<&'a NodeId, u32>,
+    failures: OrderedMap<&'a NodeId, u32>,
 }
 
 impl<'a> Reader<'a> {

@@ -3,15 +3,14 @@
 //! Both sides count a key that is due until they delete it, and a target deletes only what the stream tells it to. So at one
 //! offset of the stream the numbers are equal, whatever the clocks say and even if every key has an expiry.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_toolkit::terminal::output::grouped;
 
 use crate::import::core::Info;
 
 /// The number of keys in each database, including those that are due.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct KeyCounts(BTreeMap<u64, u64>);
+pub(crate) struct KeyCounts(OrderedMap<u64, u64>);
 
 /// By how much a target may differ from its source.
 #[derive(Debug, Clone, Copy, Default)]
@@ -48,7 +47,7 @@ impl KeyCounts {
     /// A source that is not paused goes on deleting expired keys. It is therefore counted `before` and `after` the target,
     /// whose numbers must lie in between.
     pub(crate) fn difference(&self, [before, after]: [&Self; 2], tolerance: Tolerance) -> Option<String> {
-        let databases: BTreeSet<u64> = self.0.keys().chain(before.0.keys()).copied().collect();
+        let databases: OrderedSet<u64> = self.0.keys().chain(before.0.keys()).copied().collect();
         let mut missing = 0_u64;
         databases.into_iter().find_map(|database| {
             let [own, before, after] = [self, before, after].map(|all| all.of(database));
@@ -67,7 +66,7 @@ impl KeyCounts {
 /// Adds up pairs of a database and a number of keys.
 impl FromIterator<(u64, u64)> for KeyCounts {
     fn from_iter<I: IntoIterator<Item = (u64, u64)>>(pairs: I) -> Self {
-        let mut sums = BTreeMap::<u64, u64>::new();
+        let mut sums = OrderedMap::<u64, u64>::new();
         for (database, keys) in pairs {
             let sum = sums.entry(database).or_default();
             *sum = sum.saturating_add(keys);

@@ -4,8 +4,7 @@
 //! only one side has makes the same bucket differ at every look. Writes on their way to the other side make other buckets
 //! differ each time.
 
-use std::collections::BTreeMap;
-
+use ringfort_ordered::OrderedMap;
 use twox_hash::XxHash3_64;
 
 const BUCKETS: u64 = 4096;
@@ -16,7 +15,7 @@ const DOUBLE_TOLERANCE: u128 = 8;
 
 /// The sums that are not 0, by their bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Digest(pub(super) BTreeMap<u16, u64>);
+pub(super) struct Digest(pub(super) OrderedMap<u16, u64>);
 
 /// Weighted sums of a document's doubles, which change little if their last digits do.
 ///
@@ -24,7 +23,7 @@ pub(super) struct Digest(pub(super) BTreeMap<u16, u64>);
 #[derive(Debug, Clone, Default)]
 pub(super) struct Doubles {
     /// One number can use up the tolerance of all in its sum, so they are spread over the buckets.
-    buckets: BTreeMap<u16, WeightedSum>,
+    buckets: OrderedMap<u16, WeightedSum>,
     /// Whether the last digits count too.
     pub(super) is_exact: bool,
 }

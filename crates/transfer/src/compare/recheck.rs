@@ -1,7 +1,8 @@
 //! Decides from repeated looks at a key whether it differs, or one side is only behind the other. Does no I/O.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+use ringfort_ordered::{OrderedMap, OrderedSet};
 
 use super::digest::Summary;
 
@@ -47,12 +48,12 @@ pub(super) struct Recheck {
     /// The looks at which both sides could be read.
     looks: u32,
     /// The buckets in which neither side has ever reached a sum of the other.
-    lasting: BTreeMap<u16, Bucket>,
+    lasting: OrderedMap<u16, Bucket>,
     /// The total difference at the last look, and since when it has been that.
     last: (u64, Duration),
     pub(super) changes: u32,
     /// The sums that each side has shown in those buckets.
-    seen: [BTreeSet<u64>; 2],
+    seen: [OrderedSet<u64>; 2],
 }
 
 /// For each side, a bucket's sum at the first look, and how many looks have shown that sum.

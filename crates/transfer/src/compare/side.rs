@@ -3,13 +3,13 @@
 //! A cursor of Ringfort is valid on every node, so its failovers, moves and splits are followed. A cursor of Redis is valid
 //! only in the process that made it, so a restart or a moved slot is an error: the scan could miss keys.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_client::routes::{Pool, RouteTable, redirection};
 use ringfort_client::terminal::escape;
 use ringfort_client::tls;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::reply::Value;
 use ringfort_resp::{ErrorClass, Rejection, write_command};
 use ringfort_ring::{ImpliedTags, SLOTS, Slot, unsharded_slot};
@@ -48,7 +48,7 @@ pub(crate) struct Side<'a> {
     routes: RouteTable,
     pool: Pool<Connection>,
     /// Unless these are nodes, each server's `INFO server` at the first connection. It is empty if the user may not read it.
-    infos: BTreeMap<usize, Info>,
+    infos: OrderedMap<usize, Info>,
     /// The map, if the servers are cluster ports of Ringfort.
     map: Option<ClusterMap>,
     /// Whether any server may have any key. The slot of a request is then the index of its server.
@@ -104,7 +104,7 @@ impl<'a> Side<'a> {
             connect,
             routes,
             pool,
-            infos: BTreeMap::new(),
+            infos: OrderedMap::new(),
             map: None,
             is_pool: false,
             routing: None,
@@ -173,8 +173,8 @@ impl<'a> Side<'a> {
     ///
     /// # Errors
     /// A server fails, or does not tell.
-    pub(crate) fn databases(&mut self) -> anyhow::Result<BTreeSet<u64>> {
-        let mut all = BTreeSet::new();
+    pub(crate) fn databases(&mut self) -> anyhow::Result<OrderedSet<u64>> {
+        let mut all = OrderedSet::new();
         if self.map.is_some() {
             for database in 0..DATABASES.into() {
                 all.extend((self.count(database)? != 0).then_some(database));

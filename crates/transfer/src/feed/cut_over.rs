@@ -7,7 +7,6 @@
 //! - Nobody is told to switch before the fence is final.
 //! - Only the very fence for which the offset was found becomes final. Any other may have had writes before it.
 
-use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::SocketAddr;
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -18,6 +17,7 @@ use anyhow::Context as _;
 use ringfort_cluster::config::reason;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::shard::backup::Probe;
+use ringfort_ordered::OrderedMap;
 use ringfort_toolkit::access::cluster::Cluster;
 use ringfort_toolkit::process::pause;
 use ringfort_toolkit::terminal::output;
@@ -63,7 +63,7 @@ pub(super) struct Fenced {
 }
 
 /// The addresses of the readers that a cut-over waits for, by their registration.
-type Replicas = BTreeMap<u64, SocketAddr>;
+type Replicas = OrderedMap<u64, SocketAddr>;
 
 /// Asks the feed in `folder` for a cut-over, and prints its answer.
 pub(super) fn ask(folder: &Path, timeout_s: u16, flags: ReplicaFlags) -> anyhow::Result<()> {
@@ -229,7 +229,7 @@ fn catch_up(
 }
 
 /// Chooses the readers that must have every write. Nobody can ask one without a port, so it counts only if `is_unchecked`.
-fn awaited(readers: &BTreeMap<u64, Reader>, is_unchecked: bool) -> Replicas {
+fn awaited(readers: &OrderedMap<u64, Reader>, is_unchecked: bool) -> Replicas {
     let has_port = |reader: &Reader| reader.address.port() != 0;
     // A tool that only takes a copy or watches the stream acknowledges nothing, and must not hold up the others.
     let follows = |reader: &Reader| has_port(reader) || reader.acknowledged > Some(1);

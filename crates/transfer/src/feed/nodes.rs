@@ -3,13 +3,13 @@
 //! Each node has a thread that keeps it recording, and fetches its map and the function libraries. Each of its workers has
 //! a thread that reads units. So a node that hangs delays no other.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_cluster::sort;
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::Value;
 use ringfort_ring::NodeId;
 use ringfort_toolkit::access::client::Client;
@@ -53,7 +53,7 @@ struct Keeper {
     client: Option<Client>,
     has_failed: bool,
     /// Each worker's last reply, and its boot time.
-    replies: BTreeMap<u16, (Kept, u64)>,
+    replies: OrderedMap<u16, (Kept, u64)>,
 }
 
 /// Makes the nodes record, and starts reading them.
@@ -113,7 +113,7 @@ fn fetch_other_map(shared: &Shared, client: &mut Client, seen: Option<u64>) -> a
 /// Starts the threads of each node and worker that has none, and searches the cluster while no node answers.
 fn supervise(shared: &Arc<Shared>) {
     // Each thread holds a clone of its token. It ends when its node or worker is gone.
-    let mut tokens: BTreeMap<(NodeId, Option<u16>), Arc<()>> = BTreeMap::new();
+    let mut tokens: OrderedMap<(NodeId, Option<u16>), Arc<()>> = OrderedMap::new();
     let mut older_rounds = 0;
     loop {
         older_rounds = if are_all_maps_older(shared) { older_rounds + 1 } else { 0 };
@@ -203,7 +203,7 @@ fn read(shared: &Shared, node: &NodeId, worker: u16) {
 
 impl Keeper {
     fn new(node: NodeId) -> Self {
-        Self { node, client: None, has_failed: false, replies: BTreeMap::new() }
+        Self { node, client: None, has_failed: false, replies: OrderedMap::new() }
     }
 
     fn run(mut self, shared: &Shared) {

@@ -1,10 +1,10 @@
 //! The table of the connections that have sent SYNC or PSYNC.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use ringfort_ordered::OrderedMap;
 
 /// Most readers of one feed.
 pub(super) const READERS_MAX: usize = 16;
@@ -14,7 +14,7 @@ const COPY_DELAY_MAX: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(super) struct Readers {
     /// By the number of their registration.
-    pub(super) all: BTreeMap<u64, Reader>,
+    pub(super) all: OrderedMap<u64, Reader>,
     registrations: u64,
     /// How many readers have got a copy.
     pub(super) copied: u64,
@@ -23,7 +23,7 @@ pub(super) struct Readers {
     /// The highest offset at which the backlog could not be read.
     pub(super) unreadable: Option<u64>,
     /// How many copies each replica has got since its last acknowledgement.
-    unloaded_copies: BTreeMap<SocketAddr, u32>,
+    unloaded_copies: OrderedMap<SocketAddr, u32>,
 }
 
 #[derive(Debug, Clone)]

@@ -1,6 +1,5 @@
 //! What the threads of a feed share. Only the lock of the fence is held while another is taken, or during I/O.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use parking_lot::{Condvar, Mutex};
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_toolkit::access::cluster::Cluster;
 use ringfort_toolkit::access::find::Target;
@@ -47,12 +47,12 @@ pub(super) struct Shared {
     pub(super) news: Condvar,
     pub(super) durable: watch::Sender<Arc<Durable>>,
     /// The nodes that were asked to record at least once.
-    pub(super) nodes: Mutex<BTreeMap<NodeId, NodeState>>,
+    pub(super) nodes: Mutex<OrderedMap<NodeId, NodeState>>,
     pub(super) readers: Mutex<Readers>,
     pub(super) orders: Orders,
     pub(super) checks: Checks,
     pub(super) fence: Mutex<Option<Fence>>,
-    problems: Mutex<BTreeMap<Job, String>>,
+    problems: Mutex<OrderedMap<Job, String>>,
 }
 
 /// The state after the last synced batch.

@@ -4,7 +4,6 @@
 //! as the import and has a long deadline, a failover only delays the stream. The proxy has no port, so the cluster need not
 //! know of it, and does not miss it when the import stops.
 
-use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::SeqCst;
@@ -15,6 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use ringfort_client::{Login, Transport};
 use ringfort_cluster::config::{UserSecret, read_peer_secret};
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_ordered::OrderedMap;
 use ringfort_proxy::server::{self, Handover, ProxyOptions, Running};
 use ringfort_resp::ErrorClass;
 use ringfort_ring::{PartitionCount, Slot};
@@ -45,7 +45,7 @@ pub(super) struct Cluster {
     /// The databases that follow this import, with bit n for database n.
     databases: AtomicU32,
     /// For each primary, the databases that have only a part of its copy or of one of its transactions.
-    loading: Mutex<BTreeMap<usize, u32>>,
+    loading: Mutex<OrderedMap<usize, u32>>,
     /// The partitions at the import's start, and a lock for each. Later splits only divide them.
     partitions: PartitionCount,
     place_locks: Vec<Mutex<()>>,

@@ -6,10 +6,9 @@
 //! # Invariants
 //! - A refusal never counts as "there is none". If no command answers, the error names the missing right.
 
-use std::collections::BTreeSet;
-
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::reply::Value;
 use ringfort_resp::{ErrorClass, Rejection};
 use ringfort_toolkit::access::client::Client;
@@ -101,7 +100,7 @@ pub(super) fn cluster_slots(connection: &mut Client) -> anyhow::Result<Option<Va
 ///
 /// # Errors
 /// The connection fails, or the server does not tell.
-pub(crate) fn databases(mut connection: Client) -> anyhow::Result<BTreeSet<u64>> {
+pub(crate) fn databases(mut connection: Client) -> anyhow::Result<OrderedSet<u64>> {
     if let Some(Info(fields)) = try_info(&mut connection, "keyspace")? {
         let filled = fields.iter().filter(|(_, counts)| !counts.starts_with("keys=0,"));
         let listed = filled.filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok());
@@ -114,7 +113,7 @@ pub(crate) fn databases(mut connection: Client) -> anyhow::Result<BTreeSet<u64>>
             return Ok(listed.chain([0]).collect());
         }
     }
-    let mut filled = BTreeSet::new();
+    let mut filled = OrderedSet::new();
     for database in 0..TRIED_DATABASES_MAX {
         if has_keys(&mut connection)? {
             filled.insert(database);

@@ -6,9 +6,8 @@
 //!   them. Any other needs `--replace-functions`.
 //! - At the cut-over, the cluster has each library of the source.
 
-use std::collections::BTreeSet;
-
 use ringfort_client::terminal::escape;
+use ringfort_ordered::OrderedSet;
 use ringfort_rdb::functions::dump;
 use ringfort_toolkit::access::client::Client;
 use ringfort_wire::functions::Text;
@@ -22,7 +21,7 @@ use crate::load::{Codes, codes_in, other_code};
 pub(super) struct Libraries {
     codes: Codes,
     /// The names that the cluster did not have before this import, and those whose code it has replaced.
-    added: BTreeSet<Text>,
+    added: OrderedSet<Text>,
 }
 
 impl Libraries {

@@ -7,7 +7,6 @@
 mod promotion;
 mod threads;
 
-use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -18,6 +17,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_ordered::OrderedSet;
 use ringfort_store::DATABASES;
 use ringfort_toolkit::process::pause;
 use ringfort_toolkit::status::following::{databases_named, set_of};
@@ -230,7 +230,7 @@ impl<'a> Live<'a> {
 
     /// Refuses what is known now, before the source forks for nothing, and announces what `--replace` deletes. Returns the
     /// source's databases that this was done for.
-    fn announce(&self) -> anyhow::Result<BTreeSet<u64>> {
+    fn announce(&self) -> anyhow::Result<OrderedSet<u64>> {
         let mut sources = self.source.databases()?;
         // A second site takes no write at all, and keeps no key that the first site lacks.
         if self.is_second_site() {
@@ -259,7 +259,7 @@ impl<'a> Live<'a> {
     fn load<'s>(
         &'s self,
         scope: &'s ThreadScope<'s, '_>,
-        announced: Option<BTreeSet<u64>>,
+        announced: Option<OrderedSet<u64>>,
     ) -> anyhow::Result<()> {
         let ready = self.feeds.iter().filter(|feed| feed.can_load());
         let ready = ready.inspect(|feed| feed.is_applying.store(true, SeqCst));
@@ -328,7 +328,7 @@ impl<'a> Live<'a> {
     /// Checks the first copies, and makes their databases and the source's databases `sources` follow.
     pub(super) fn prepare_first(
         &self,
-        mut sources: BTreeSet<u64>,
+        mut sources: OrderedSet<u64>,
         files: &mut [Input],
     ) -> anyhow::Result<Plan> {
         let plan = self.loader.check(files, Scope::Written)?;
@@ -345,7 +345,7 @@ impl<'a> Live<'a> {
     /// may still refuse, and `--check` ends after that.
     fn prepare(
         &self,
-        new: &BTreeSet<u64>,
+        new: &OrderedSet<u64>,
         sources: &mut [Option<u64>; DATABASES as usize],
         before_deleting: impl FnOnce() -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {

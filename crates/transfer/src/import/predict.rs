@@ -1,9 +1,9 @@
 //! For `--check`: finds out what would stop a live import or its cut-over, from what the source has executed so far.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ringfort_client::terminal::escape;
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::reply::Value;
 use ringfort_resp::{ErrorClass, commands};
 use ringfort_toolkit::access::client::Client;
@@ -56,8 +56,8 @@ pub(super) fn report(source: &Source, args: &Args, progress: &Progress) -> anyho
 }
 
 /// One sentence for each command that the source has executed, and that would stop or delay a live import with `args`.
-fn commands(source: &Source, args: &Args) -> anyhow::Result<BTreeSet<String>> {
-    let mut sentences = BTreeSet::new();
+fn commands(source: &Source, args: &Args) -> anyhow::Result<OrderedSet<String>> {
+    let mut sentences = OrderedSet::new();
     for primary in &source.primaries {
         primary.ask(|mut connection| {
             for (name, _) in

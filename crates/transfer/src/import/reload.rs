@@ -5,10 +5,10 @@
 //! - A source that has lost its data does not take the cluster's with it, which may be all that is left.
 //! - Clients read none of the databases from the first deletion until the copies are loaded.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::SeqCst;
 
 use anyhow::Context as _;
+use ringfort_ordered::OrderedSet;
 use ringfort_toolkit::terminal::output::grouped;
 use ringfort_wire::following::databases_in;
 
@@ -68,7 +68,7 @@ fn check(live: &Live<'_>, copies: &[(&Feed<'_>, FullCopy)], files: &mut [Input])
         Options { replace: true, settings: false, users: false, of_server: None, ..live.args.load.clone() };
     let loader = live.loader.with_options(&options);
     let plan = loader.check(files, Scope::Written)?;
-    let databases: BTreeSet<u8> = databases_in(live.cluster.databases()).collect();
+    let databases: OrderedSet<u8> = databases_in(live.cluster.databases()).collect();
     let present = loader.check_keys(&databases)?.keys();
     for ((feed, copy), &keys) in copies.iter().zip(&plan.survey.keys_by_file) {
         let is_restored = plan.survey.last_restore > feed.history.lock().last_restore;

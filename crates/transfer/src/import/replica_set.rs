@@ -3,12 +3,12 @@
 //! Nobody tells the import of a failover, because it has no port that Sentinel or a cluster could reach. So it remembers the
 //! replicas that the primary lists, and recognises a promoted one by its former replication id.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use ringfort_cluster::sort;
+use ringfort_ordered::OrderedMap;
 use ringfort_toolkit::access::find::in_parallel;
 use ringfort_toolkit::process::pause;
 
@@ -29,7 +29,7 @@ struct State {
     primary: String,
     former_primary: Option<String>,
     /// The other servers, each with the uptime at which it was last known to belong.
-    others: BTreeMap<String, Duration>,
+    others: OrderedMap<String, Duration>,
     ids: ReplicationIds,
     /// The run id of a primary that is shutting down.
     stopping: Option<String>,

@@ -1,8 +1,9 @@
 //! What a live import records in its [folder](super::state), and how it continues from there. Without `--state`, nothing is
 //! recorded.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
+
+use ringfort_ordered::OrderedMap;
 
 use super::apply::{Transactions, read_places};
 use super::cluster_history::LOST_WRITES;
@@ -59,7 +60,7 @@ impl Live<'_> {
         &self,
         state: &State,
         saved: &SavedStream,
-        places: &BTreeMap<u64, Place>,
+        places: &OrderedMap<u64, Place>,
     ) -> anyhow::Result<()> {
         let feed = &self.feeds[0];
         let (kept, replication_id, copy) =

@@ -1,6 +1,5 @@
 //! The running server, cluster or pool that is imported: its primaries, and what they say about themselves.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::sync::Arc;
 
@@ -8,6 +7,7 @@ use anyhow::Context as _;
 use ringfort_client::Url;
 use ringfort_client::routes::parse_cluster_slots;
 use ringfort_cluster::sort;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::SLOTS;
 use ringfort_toolkit::access::client::{Client, Closed};
 use ringfort_toolkit::terminal::progress::{Progress, Total};
@@ -89,7 +89,7 @@ impl Source {
 
     /// Checks that the servers of a pool are independent of each other.
     fn check_pool(&self) -> anyhow::Result<()> {
-        let mut addresses = BTreeMap::new();
+        let mut addresses = OrderedMap::new();
         for primary in &self.primaries {
             let info = primary.greet(|mut connection| {
                 anyhow::ensure!(
@@ -237,7 +237,7 @@ impl Source {
     ///
     /// # Errors
     /// A server does not answer, or does not tell.
-    pub(super) fn databases(&self) -> anyhow::Result<BTreeSet<u64>> {
+    pub(super) fn databases(&self) -> anyhow::Result<OrderedSet<u64>> {
         self.only_database.map_or_else(|| self.all_databases(), |database| Ok([database].into()))
     }
 
@@ -245,8 +245,8 @@ impl Source {
     ///
     /// # Errors
     /// A server does not answer, or does not tell.
-    pub(super) fn all_databases(&self) -> anyhow::Result<BTreeSet<u64>> {
-        let mut all = BTreeSet::new();
+    pub(super) fn all_databases(&self) -> anyhow::Result<OrderedSet<u64>> {
+        let mut all = OrderedSet::new();
         for primary in &self.primaries {
             all.extend(primary.ask(inspect::databases)?);
         }

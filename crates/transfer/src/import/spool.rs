@@ -8,7 +8,6 @@
 //! - Named files are synced before they are read. So the rest of a transaction that is partly applied is never lost.
 //! - Only the last file can end in a torn record.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind, Read as _};
 use std::os::unix::fs::FileExt as _;
@@ -17,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
+use ringfort_ordered::OrderedMap;
 
 use crate::load::{no_room, spool_file};
 use crate::segments::{Extent, Queue, Reader, Storage};
@@ -41,14 +41,14 @@ pub(super) struct Spool {
 #[derive(Clone)]
 enum Files {
     Named(PathBuf),
-    Unnamed(Arc<Mutex<BTreeMap<u64, Arc<File>>>>),
+    Unnamed(Arc<Mutex<OrderedMap<u64, Arc<File>>>>),
 }
 
 impl Default for Spool {
     /// An empty spool of files without names.
     fn default() -> Self {
         let files = Files::Unnamed(Arc::default());
-        Self::new(Queue::new(files.clone(), BTreeMap::new(), None, 0), files, 0)
+        Self::new(Queue::new(files.clone(), OrderedMap::new(), None, 0), files, 0)
     }
 }
 
@@ -65,7 +65,7 @@ impl Spool {
     /// The disk fails, or the spool lacks that offset.
     pub(super) fn open(dir: &Path, start: u64) -> io::Result<Self> {
         let lacks = || io::Error::other("a part of the stream is missing");
-        let mut sizes = BTreeMap::new();
+        let mut sizes = OrderedMap::new();
         for entry in fs::read_dir(dir)? {
             let entry = entry?;
             if let Some(offset) = entry.file_name().to_str().and_then(|name| name.parse::<u64>().ok()) {

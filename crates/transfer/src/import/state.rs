@@ -12,7 +12,6 @@
 //! # Invariants
 //! - `state.json` names a new stream once its copy is synced and checked, and before that copy replaces any key.
 
-use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -25,6 +24,7 @@ use parking_lot::Mutex;
 use ringfort_cluster::sort;
 use ringfort_engine::files::{self, ReplaceOptions};
 use ringfort_net::system::random;
+use ringfort_ordered::OrderedMap;
 use ringfort_store::DATABASES;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::feed::StateId;
@@ -79,7 +79,7 @@ pub(super) struct SavedStream {
     history: (u128, Option<u64>),
     /// The [places](KeptStream::places) at the checkpoint.
     #[serde(default)]
-    pub(super) places: BTreeMap<u64, Step>,
+    pub(super) places: OrderedMap<u64, Step>,
     #[serde(default)]
     pub(super) has_lost_writes: bool,
     #[serde(default)]
@@ -92,7 +92,7 @@ pub(super) struct KeptStream {
     pub(super) id: u64,
     pub(super) spool: Spool,
     /// The step of the place that each database of the cluster has.
-    pub(super) places: Mutex<BTreeMap<u64, Step>>,
+    pub(super) places: Mutex<OrderedMap<u64, Step>>,
     pub(super) replication_id: Mutex<String>,
     dir: PathBuf,
     is_named: AtomicBool,

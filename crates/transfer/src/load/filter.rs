@@ -1,10 +1,10 @@
 //! Decides into which database a key goes, or why it is left out. Does no I/O.
 
-use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_ordered::OrderedSet;
 use ringfort_rdb::Value;
 use ringfort_ring::slot_of;
 use ringfort_store::{DATABASES, KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -119,7 +119,7 @@ impl Filter {
     }
 
     /// Returns the cluster's databases for those of the source that have one.
-    pub(crate) fn databases(&self, sources: &BTreeSet<u64>) -> BTreeSet<u8> {
+    pub(crate) fn databases(&self, sources: &OrderedSet<u64>) -> OrderedSet<u8> {
         sources.iter().filter_map(|source| self.database(*source)).collect()
     }
 

@@ -1,9 +1,8 @@
 //! Installs the function libraries of the checked files, which share their names with those of the whole cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_rdb::functions::{dump, restore};
 use ringfort_session::functions::named;
 use ringfort_toolkit::status::fetch_status;
@@ -12,7 +11,7 @@ use ringfort_wire::functions::{FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, Text};
 use super::{Loader, Plan, Scope};
 
 /// The code of each function library, by its name.
-pub(crate) type Codes = BTreeMap<Text, Text>;
+pub(crate) type Codes = OrderedMap<Text, Text>;
 
 const FAILED: &str = "cannot load the functions, so no key was changed";
 
@@ -32,7 +31,7 @@ impl Loader<'_> {
     pub(crate) fn install_functions(
         &self,
         plan: &Plan,
-        databases: &BTreeSet<u8>,
+        databases: &OrderedSet<u8>,
         scope: Scope,
     ) -> anyhow::Result<Codes> {
         let is_flushed = self.options.replace && scope == Scope::Cluster;

@@ -3,11 +3,11 @@
 //! Clients go on writing, so the partition decides for each key, in the command that creates it: SET NX, or RESTORE without
 //! REPLACE. A large value is built under a temporary name in the same slot, and gets its own by RENAMENX.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_ordered::OrderedMap;
 use ringfort_rdb::Value;
 use ringfort_resp::Command;
 use ringfort_ring::{ImpliedTags, PartitionId};
@@ -214,7 +214,7 @@ impl Loader<'_> {
         let mut connections = Connections::new(self.leaders.clone());
         let count = sizes.partitions;
         // For each database and partition, an EXISTS for each key, and the bytes of those keys.
-        let mut asked: BTreeMap<(u8, PartitionId), (Batch, Vec<u64>)> = BTreeMap::new();
+        let mut asked: OrderedMap<(u8, PartitionId), (Batch, Vec<u64>)> = OrderedMap::new();
         let mut asked_bytes = 0;
         self.read_all(files, |item| {
             if let Item::Key(database, record) = item {

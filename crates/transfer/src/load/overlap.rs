@@ -1,7 +1,6 @@
 //! Counts the keys of files that the cluster has too, which `--merge` overwrites.
 
-use std::collections::BTreeMap;
-
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::Command;
 use ringfort_ring::{PartitionCount, PartitionId, Slot};
 use ringfort_toolkit::terminal::progress::Total;
@@ -18,7 +17,7 @@ const COLLECTED_BYTES_MAX: usize = 16 << 20;
 const COMMAND_KEYS_MAX: usize = 1000;
 
 /// Names of keys, by database and slot.
-type Names = BTreeMap<(u8, Slot), Vec<Vec<u8>>>;
+type Names = OrderedMap<(u8, Slot), Vec<Vec<u8>>>;
 
 impl Loader<'_> {
     /// Counts the keys of `files` that exist in the cluster. Leaves each file at its start.
@@ -59,7 +58,7 @@ fn count_existing(
     connections: &mut Connections,
     count: PartitionCount,
 ) -> anyhow::Result<u64> {
-    let mut batches: BTreeMap<(u8, PartitionId), Batch> = BTreeMap::new();
+    let mut batches: OrderedMap<(u8, PartitionId), Batch> = OrderedMap::new();
     for (&(database, slot), keys) in names {
         let partition = count.of(slot);
         let batch =

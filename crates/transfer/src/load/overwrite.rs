@@ -1,7 +1,6 @@
 //! Changes the cluster's keys to those of checked files, while a [claim](super::claim) keeps the clients away.
 
-use std::collections::BTreeSet;
-
+use ringfort_ordered::OrderedSet;
 use ringfort_store::DATABASES;
 use ringfort_toolkit::status::following::{databases_named, set_of};
 use ringfort_toolkit::terminal::progress::Total;
@@ -61,7 +60,7 @@ impl Loader<'_> {
     }
 
     /// Returns the databases that get keys, and those that `--replace` must empty, which it announces.
-    fn databases_to_change(&self, plan: &Plan) -> anyhow::Result<BTreeSet<u8>> {
+    fn databases_to_change(&self, plan: &Plan) -> anyhow::Result<OrderedSet<u8>> {
         let mut changed = plan.survey.databases();
         let mut in_scope =
             if plan.scope == Scope::Cluster { (0..DATABASES).collect() } else { changed.clone() };

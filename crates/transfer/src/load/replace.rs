@@ -2,10 +2,9 @@
 //!
 //! Minutes may pass in between, in which the source begins to use a further database, or others fill one in the cluster.
 
-use std::collections::BTreeSet;
-
 use anyhow::Context as _;
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_ordered::OrderedSet;
 use ringfort_toolkit::status::fetch_status;
 use ringfort_toolkit::status::following::{databases_named, set_of};
 use ringfort_toolkit::terminal::output::counted;
@@ -21,7 +20,7 @@ impl Loader<'_> {
     ///
     /// # Errors
     /// [`Loader::check_keys`] fails, or the answer is not yes.
-    pub(crate) fn announce(&self, databases: &BTreeSet<u8>, scope: Scope) -> anyhow::Result<()> {
+    pub(crate) fn announce(&self, databases: &OrderedSet<u8>, scope: Scope) -> anyhow::Result<()> {
         if self.announced.get().is_some() {
             return Ok(());
         }
@@ -54,7 +53,7 @@ impl Loader<'_> {
     ///
     /// # Errors
     /// Also if `--replace` would empty a database that it has not announced.
-    pub(crate) fn check_announced(&self, databases: &BTreeSet<u8>) -> anyhow::Result<Existing> {
+    pub(crate) fn check_announced(&self, databases: &OrderedSet<u8>) -> anyhow::Result<Existing> {
         let existing = self.check_keys(databases)?;
         let others = set_of(&existing.databases()) & !self.announced.get().map_or(0, set_of);
         anyhow::ensure!(

@@ -3,11 +3,11 @@
 //! ACL DRYRUN is for administrators. But a server also judges each command that is queued after MULTI, and DISCARD then
 //! executes none.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
+use ringfort_ordered::OrderedMap;
 use ringfort_rdb::Value;
 use ringfort_resp::{Command, ErrorClass};
 use ringfort_toolkit::access::client::Client;
@@ -27,7 +27,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The commands that a load will send, by name, each with one of its keys.
 #[derive(Default)]
-pub(super) struct NeededCommands(BTreeMap<&'static str, (Command, Vec<u8>)>);
+pub(super) struct NeededCommands(OrderedMap<&'static str, (Command, Vec<u8>)>);
 
 impl NeededCommands {
     /// Adds the commands that store `record`.

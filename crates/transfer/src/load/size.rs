@@ -3,10 +3,9 @@
 //! The size of a collection depends on the store's encodings. A generous bound is cheap, and settles most cases. If it
 //! does not fit, each collection is built in a store of this process, which gives the cluster's own figure.
 
-use std::collections::BTreeMap;
-
 use anyhow::Context as _;
 use ringfort_cluster::config::settings::SettingValues;
+use ringfort_ordered::OrderedMap;
 use ringfort_rdb::Value;
 use ringfort_resp::reply::Value as Reply;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
@@ -265,7 +264,7 @@ impl Room {
 
     /// Among the nodes that get keys, returns the one that would use the most of its budget. `None` without a limit.
     fn fullest(&self, sizes: &Sizes) -> Option<(&NodeId, Load)> {
-        let mut loads: BTreeMap<&NodeId, Load> = BTreeMap::new();
+        let mut loads: OrderedMap<&NodeId, Load> = OrderedMap::new();
         for ((nodes, kept), added) in self.partitions.iter().zip(&sizes.bytes) {
             for node in nodes {
                 let load = loads.entry(node).or_default();

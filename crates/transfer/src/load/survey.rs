@@ -1,8 +1,7 @@
 //! The first pass over RDB files, which counts what they hold and lists what cannot be loaded.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use ringfort_client::terminal::escape;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_rdb::{FileReader, ModuleType, Value};
 use ringfort_session::functions::{examine, named};
 use ringfort_toolkit::terminal::output::{self, Cell, Style, bytes, counted, grouped};
@@ -43,7 +42,7 @@ pub(crate) struct Survey {
     pub(super) is_silent: bool,
     listed_max: usize,
     /// The keys by their database in the cluster.
-    databases: BTreeMap<u8, Counts>,
+    databases: OrderedMap<u8, Counts>,
     expired: u64,
     unsupported: u64,
     misplaced: u64,
@@ -78,7 +77,7 @@ impl Survey {
             commands: NeededCommands::default(),
             is_silent: false,
             listed_max,
-            databases: BTreeMap::new(),
+            databases: OrderedMap::new(),
             expired: 0,
             unsupported: 0,
             misplaced: 0,
@@ -270,7 +269,7 @@ impl Survey {
     }
 
     /// The cluster's databases that get keys.
-    pub(crate) fn databases(&self) -> BTreeSet<u8> {
+    pub(crate) fn databases(&self) -> OrderedSet<u8> {
         self.databases.keys().copied().collect()
     }
 

@@ -5,7 +5,6 @@
 //!
 //! Memory is bounded: the open batches hold about 16 MiB, and each thread has one batch with one more waiting.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -13,6 +12,7 @@ use std::thread::JoinHandle;
 use anyhow::Context as _;
 use crossbeam::channel::{Sender, bounded};
 use parking_lot::Mutex;
+use ringfort_ordered::OrderedMap;
 use ringfort_rdb::Value;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId, Slot};
@@ -92,7 +92,7 @@ impl Open {
         connections.across_splits(|connections, count| {
             let is_second_round = connections.attempts != first_attempt;
             let mut existing = Vec::new();
-            let mut by_partition: BTreeMap<PartitionId, Vec<&OpenKey>> = BTreeMap::new();
+            let mut by_partition: OrderedMap<PartitionId, Vec<&OpenKey>> = OrderedMap::new();
             for key in &self.keys {
                 by_partition.entry(count.of(key.slot)).or_default().push(key);
             }

@@ -7,9 +7,9 @@ use super::user::without_password;
 use super::{DEFAULT_USER, LINE_BYTES_MAX, RuleError, USERS_MAX, User, check_name};
 use crate::ClusterMap;
 use crate::meta::MetaError;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Whether the text of an error reply says that a [`Change`] was based on an outdated line.
 pub fn is_conflict(error: &str) -> bool {
@@ -22,13 +22,13 @@ pub enum Request {
     /// ACL SETUSER, with the user's name and the rules.
     Set(String, Vec<String>),
     /// ACL DELUSER.
-    Delete(BTreeSet<String>),
+    Delete(OrderedSet<String>),
 }
 
 /// Replaces some users' lines, either all or none. The empty change only fetches the current map.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    pub(crate) edits: BTreeMap<String, Edit>,
+    pub(crate) edits: OrderedMap<String, Edit>,
 }
 
 /// A user's line before and after a [`Change`]; `None` if the user does not exist.
@@ -61,7 +61,7 @@ impl Request {
         if names.len() > USERS_MAX {
             return Err(format!("ERR at most {USERS_MAX} names at once"));
         }
-        let names: BTreeSet<String> =
+        let names: OrderedSet<String> =
             names.filter_map(|name| check_name(name).ok()).map(str::to_owned).collect();
         if names.contains(DEFAULT_USER) {
             return Err("ERR The 'default' user cannot be removed".to_owned());
@@ -77,7 +77,7 @@ impl Request {
         let edit = |name: &String, line| {
             (name.clone(), Edit { was: map.user_line(name).map(Cow::into_owned), line })
         };
-        let mut edits: BTreeMap<_, _> = match self {
+        let mut edits: OrderedMap<_, _> = match self {
             Self::Delete(names) => names.iter().map(|name| edit(name, None)).collect(),
             Self::Set(name, rules) => {
                 // A line that this version cannot read can still be replaced, by rules that start with `reset`.

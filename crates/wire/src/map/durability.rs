@@ -6,9 +6,9 @@
 
 use super::ClusterMap;
 use crate::meta::MetaError;
+use ringfort_ordered::OrderedSet;
 use ringfort_ring::NodeId;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 
 /// The last change of the durability.
 ///
@@ -17,8 +17,8 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DurabilityChange {
     epoch: u64,
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    awaited: BTreeSet<NodeId>,
+    #[serde(default, skip_serializing_if = "OrderedSet::is_empty")]
+    awaited: OrderedSet<NodeId>,
 }
 
 /// A step of a change of the durability. Each is idempotent, and needs level 7.
@@ -43,7 +43,7 @@ pub enum DurabilityStep {
 
 impl DurabilityChange {
     /// The state of a cluster that still has its first durability.
-    const NONE: &Self = &Self { epoch: 0, awaited: BTreeSet::new() };
+    const NONE: &Self = &Self { epoch: 0, awaited: OrderedSet::new() };
 
     /// The epoch at which the change was requested; 0 if there has been none.
     pub fn epoch(&self) -> u64 {
@@ -51,7 +51,7 @@ impl DurabilityChange {
     }
 
     /// The nodes that have yet to sync their logs before the cluster promises `fsync`. Empty once the change is over.
-    pub fn awaited(&self) -> &BTreeSet<NodeId> {
+    pub fn awaited(&self) -> &OrderedSet<NodeId> {
         &self.awaited
     }
 }
@@ -82,7 +82,7 @@ impl ClusterMap {
                 self.epoch += 1;
                 self.planned_epoch = self.epoch;
                 // A replica that is added later starts from a map with this request, so it never acknowledges early.
-                let awaited = if *fsync { self.holders().cloned().collect() } else { BTreeSet::new() };
+                let awaited = if *fsync { self.holders().cloned().collect() } else { OrderedSet::new() };
                 self.state_mut().durability = Some(Box::new(DurabilityChange { epoch: self.epoch, awaited }));
                 self.fsync = false;
             }
@@ -99,7 +99,7 @@ impl ClusterMap {
     /// replaced during a change to `fsync`.
     pub fn advance_durability(&mut self) {
         if !self.durability_change().awaited.is_empty() {
-            let holders: BTreeSet<&NodeId> = self.holders().collect();
+            let holders: OrderedSet<&NodeId> = self.holders().collect();
             let awaited = self.durability_change().awaited.iter();
             let emptied: Vec<NodeId> = awaited.filter(|node| !holders.contains(node)).cloned().collect();
             self.stop_awaiting(|node| emptied.contains(node));

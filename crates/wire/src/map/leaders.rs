@@ -3,8 +3,8 @@
 //! All of this needs level 8.
 
 use super::ClusterMap;
+use ringfort_ordered::OrderedSet;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 
 /// Where the operator wants the leaders.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,15 +13,15 @@ pub struct LeaderPreference {
     /// `auto`, a node or a zone. Empty if the leaders are spread.
     pub name: String,
     /// The partitions that `ringfort transfer` has given to a node which `name` does not prefer.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub transferred: BTreeSet<u16>,
+    #[serde(skip_serializing_if = "OrderedSet::is_empty")]
+    pub transferred: OrderedSet<u16>,
     /// The name to restore if the membership change in progress is aborted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub before: Option<String>,
 }
 
 impl LeaderPreference {
-    const NONE: &Self = &Self { name: String::new(), transferred: BTreeSet::new(), before: None };
+    const NONE: &Self = &Self { name: String::new(), transferred: OrderedSet::new(), before: None };
 }
 
 impl ClusterMap {

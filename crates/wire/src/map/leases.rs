@@ -2,9 +2,9 @@
 //! (`docs/internals/lost-partitions.md`).
 
 use super::ClusterMap;
+use ringfort_ordered::OrderedSet;
 use ringfort_ring::NodeId;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 
 /// The state of the key `lost_partitions` in a cluster that has had the value `"empty"` at some time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,7 +14,7 @@ pub struct NodeLeases {
     /// The epoch of the last change of the value.
     pub epoch: u64,
     /// The nodes that may still serve without a lease, by an older map. Their partitions must not restart.
-    pub unconfirmed: BTreeSet<NodeId>,
+    pub unconfirmed: OrderedSet<NodeId>,
     /// The value to which an abort of the change in progress returns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<bool>,

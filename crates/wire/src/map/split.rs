@@ -10,9 +10,9 @@
 //! All of this needs level 8.
 
 use super::{ClusterMap, MapGroup};
+use ringfort_ordered::OrderedSet;
 use ringfort_ring::{NodeId, PartitionCount, PartitionId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 
 /// The most children that one split gives a partition.
 pub const FACTOR_MAX: u16 = 4;
@@ -140,7 +140,7 @@ pub struct Parents {
     /// The first incarnation of every child.
     pub incarnation: u32,
     /// The members that may still have files of parents.
-    pub unsettled: BTreeSet<NodeId>,
+    pub unsettled: OrderedSet<NodeId>,
 }
 
 /// The splits of a cluster. Only the meta group changes them.

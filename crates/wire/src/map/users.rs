@@ -11,16 +11,16 @@ use super::ClusterMap;
 use crate::acl::{Change, DEFAULT_USER, OPEN_LINE, PasswordHash, USERS_BYTES_MAX, USERS_MAX, User};
 use crate::meta::MetaError;
 use crate::settings::REQUIREPASS;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::commands;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Users {
     /// The epoch of the last change.
     pub(super) version: u64,
-    pub(super) by_name: BTreeMap<String, StoredUser>,
+    pub(super) by_name: OrderedMap<String, StoredUser>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

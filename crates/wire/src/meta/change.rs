@@ -6,9 +6,9 @@ use crate::map::split::SplitStep;
 use crate::map::{DurabilityStep, Machine, WorkerPorts};
 use crate::{acl, following};
 use core::net::SocketAddr;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// An idempotent change of whichever cluster map is current when it is applied.
 ///
@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[serde(rename_all = "snake_case")]
 pub enum MetaChange {
     /// Changes the given [settings](crate::settings), and keeps the others.
-    Set(BTreeMap<String, String>),
+    Set(OrderedMap<String, String>),
     /// Sets a node's address for TLS clients; `None` if it has none.
     TlsClient(NodeId, Option<SocketAddr>),
     /// Sets the ports of a node's workers; `None` if they have none of their own. Needs
@@ -88,7 +88,7 @@ pub enum MetaChange {
         /// The group's current incarnation.
         incarnation: u32,
         /// The members that have answered the operator.
-        running: BTreeSet<NodeId>,
+        running: OrderedSet<NodeId>,
     },
     /// Changes the function libraries. The outcome is recorded in the map. Needs
     /// level 6.

@@ -7,12 +7,12 @@
 use super::change::MetaChange;
 use crate::map::DurabilityStep;
 use crate::{acl, following};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::Rules;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
 
-type Pairs = BTreeMap<String, String>;
+type Pairs = OrderedMap<String, String>;
 
 impl MetaChange {
     /// The change as JSON: the body of its frame, and of its operation in the meta group's log.

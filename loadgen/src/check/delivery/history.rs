@@ -3,7 +3,7 @@
 //! Items are identified by their sequence number. An acknowledged item must be delivered before all items with higher
 //! numbers. An item whose send has an unknown outcome may arrive at any later time, or never.
 
-use std::collections::{BTreeMap, BTreeSet};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 
 use crate::check::history::{Time, Violations};
 
@@ -132,7 +132,7 @@ impl TopicHistory {
     fn check_kept(&self, all: &[usize], passed: &[usize], result: &mut CheckResult) {
         let kept = self.first_seen(in_sequence(all, 0), result);
         let taken = self.first_seen(self.taken.iter().copied(), result);
-        let passed: BTreeSet<_> = passed.iter().collect();
+        let passed: OrderedSet<_> = passed.iter().collect();
         let mut gone = self.missing(&kept);
         gone.extend(taken.keys().filter(|item| !passed.contains(item)));
         result.violations.lost +=
@@ -159,8 +159,8 @@ impl TopicHistory {
     /// Checks that stream entries stay pending exactly until their XACK. `pending` must have been read after the group
     /// consumed the whole stream.
     fn check_acks(&self, entries: &[usize], pending: &[usize], result: &mut CheckResult) {
-        let mut dropped: BTreeSet<usize> = entries.iter().copied().collect();
-        let mut acked = BTreeMap::new();
+        let mut dropped: OrderedSet<usize> = entries.iter().copied().collect();
+        let mut acked = OrderedMap::new();
         for &(item, outcome, at) in
             self.acks.iter().filter(|(_, outcome, _)| *outcome != WriteOutcome::Refused)
         {
@@ -192,7 +192,7 @@ impl TopicHistory {
         result: &mut CheckResult,
     ) -> FirstSeen {
         let mut first = FirstSeen::new();
-        let [mut foreign, mut refused, mut twice] = [const { BTreeSet::new() }; 3];
+        let [mut foreign, mut refused, mut twice] = [const { OrderedSet::new() }; 3];
         for (item, span) in observations {
             match self.sent.get(item) {
                 None => foreign.insert(item),
@@ -207,13 +207,13 @@ impl TopicHistory {
         first
     }
 
-    fn missing(&self, seen: &FirstSeen) -> BTreeSet<usize> {
+    fn missing(&self, seen: &FirstSeen) -> OrderedSet<usize> {
         self.acknowledged().map(|(item, _)| item).filter(|item| !seen.contains_key(item)).collect()
     }
 
     /// Returns the acknowledged items whose delivery was requested only after a later item had been delivered.
-    fn overtaken(&self, seen: &FirstSeen) -> BTreeSet<usize> {
-        let (mut late, mut earliest) = (BTreeSet::new(), Time::MAX);
+    fn overtaken(&self, seen: &FirstSeen) -> OrderedSet<usize> {
+        let (mut late, mut earliest) = (OrderedSet::new(), Time::MAX);
         for (&item, span) in seen.iter().rev() {
             if earliest < span.begun && self.sent[item].0 == WriteOutcome::Done {
                 late.insert(item);
@@ -227,11 +227,11 @@ impl TopicHistory {
     /// in time for the pop, and that no later item was delivered more than the grace period before the pop.
     fn unexcused(
         &self,
-        mut items: BTreeSet<usize>,
+        mut items: OrderedSet<usize>,
         pops: &[Span],
         seen: &FirstSeen,
         result: &mut CheckResult,
-    ) -> BTreeSet<usize> {
+    ) -> OrderedSet<usize> {
         for pop in pops {
             let could_have_taken = |item: &usize| {
                 self.sent[*item].1.begun <= pop.ended + self.grace
@@ -246,7 +246,7 @@ impl TopicHistory {
     }
 
     /// Adds a description of the violation `what` if `items` is not empty, and returns the number of items.
-    fn complain(&self, items: &BTreeSet<usize>, what: &str, result: &mut CheckResult) -> u64 {
+    fn complain(&self, items: &OrderedSet<usize>, what: &str, result: &mut CheckResult) -> u64 {
         if let Some(&first) = items.first() {
             let sent = self.sent.get(first).map(|(_, span)| span.begun as f64 / 1e9);
             let which = sent.map(|at| format!(", first number {first}, sent at {at:.3} s"));
@@ -257,7 +257,7 @@ impl TopicHistory {
 }
 
 /// When each item was first seen, by item number.
-type FirstSeen = BTreeMap<usize, Span>;
+type FirstSeen = OrderedMap<usize, Span>;
 
 /// Gives `items` consecutive timestamps from `from`, as if they had been seen one after the other.
 fn in_sequence(items: &[usize], from: Time) -> impl Iterator<Item = (usize, Span)> {

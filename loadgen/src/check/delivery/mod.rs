@@ -15,10 +15,10 @@ mod streams;
 mod tests;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
 
+use ringfort_ordered::OrderedMap;
 use serde::Serialize;
 use tokio::task::{JoinHandle, spawn_local};
 
@@ -61,7 +61,7 @@ const MECHANISMS: [(Delivery, Mechanism, &str); 7] = [
 
 /// Delivery counts for each mechanism. Violations are counted in the [`Report`](super::Report).
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Deliveries(BTreeMap<&'static str, Counts>);
+pub struct Deliveries(OrderedMap<&'static str, Counts>);
 
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 struct Counts {

@@ -1,7 +1,6 @@
 //! Tests the commands that workloads generate.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::reply::{self, Value};
 
 use super::*;
@@ -133,7 +132,7 @@ fn sizes_and_expiries_cover_their_ranges() {
         ttl_ms: Some(Span { min: 99, max: 100 }),
         ..only("set")
     };
-    let seen: BTreeSet<_> = operations(workload, false)
+    let seen: OrderedSet<_> = operations(workload, false)
         .take(200)
         .map(|text| {
             let words: Vec<_> = text.split(' ').collect();
@@ -146,7 +145,7 @@ fn sizes_and_expiries_cover_their_ranges() {
 #[test]
 fn a_run_asks_for_exactly_the_members_that_fill_wrote() {
     for value_bytes in [Span::of(8), Span { min: 0, max: 30 }] {
-        let members = |command, is_fill, count| -> BTreeSet<String> {
+        let members = |command, is_fill, count| -> OrderedSet<String> {
             let texts =
                 operations(Workload { value_bytes, elements: 300, ..only(command) }, is_fill).take(count);
             texts.flat_map(|text| text.split(' ').skip(2).map(str::to_owned).collect::<Vec<_>>()).collect()
@@ -182,7 +181,7 @@ fn operations_come_in_their_shares() {
         (ycsb(Letter::E, Form::Hash), &[("HSET", 5), ("ZRANGEBYSCORE", 95)]),
         (ycsb(Letter::E, Form::String), &[("MGET", 95), ("SET", 5)]),
     ] {
-        let mut seen = BTreeMap::<String, u32>::new();
+        let mut seen = OrderedMap::<String, u32>::new();
         for text in operations(workload, false).take(10_000) {
             *seen.entry(text.split(' ').next().unwrap().to_owned()).or_default() += 1;
         }

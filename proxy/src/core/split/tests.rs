@@ -4,6 +4,7 @@
 
 use super::PAUSE_US_MAX;
 use crate::{ClientId, Limits, Proxy, testing};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, Cursor, level};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::clients::{Address, Clients};
@@ -15,7 +16,6 @@ use ringfort_wire::leads::{LeaderTerm, Leads};
 use ringfort_wire::map::split::{NOT_EXECUTED, splits_of, without_splits};
 use ringfort_wire::working::Working;
 use ringfort_wire::{ClusterMap, FrameKind, Reply, Request, RequestKind, Status, frame};
-use std::collections::BTreeMap;
 
 const LINK: LinkId = LinkId { node: 0, worker: 0 };
 const NEVER: Status<'static> = Status::Refused(NOT_EXECUTED);
@@ -27,7 +27,7 @@ struct Bench {
     map: ClusterMap,
     now_us: u64,
     /// The id of the last request that was shown in this way.
-    ids: BTreeMap<String, u64>,
+    ids: OrderedMap<String, u64>,
 }
 
 impl Bench {
@@ -39,7 +39,7 @@ impl Bench {
         let mut proxy = Proxy::new(1, 5_000_000, clients.worker(0));
         assert!(proxy.update_map(map.clone()) && proxy.link_up(LINK, 1, 0));
         let client = proxy.client_open(clients.accept(1).unwrap(), &Address::default());
-        Self { proxy, client, map, now_us: 0, ids: BTreeMap::new() }
+        Self { proxy, client, map, now_us: 0, ids: OrderedMap::new() }
     }
 
     fn unordered() -> Self {

@@ -6,6 +6,7 @@
 use super::{Attempt, End, Phase, State};
 use crate::transaction::plan::Plan;
 use crate::transaction::{Environment, Output, StepOrigin};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::{Command, Protocol, Rules};
 use ringfort_ring::Slot;
 use ringfort_wire::carried;
@@ -13,17 +14,16 @@ use ringfort_wire::carried::reports::{self, Publishes};
 use ringfort_wire::distributed::{Write, WriteSource};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::{NEXT_SEQUENCE_NUMBERS, Sequence, SequenceNumber};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The members that publish, by their position in their commit group.
-pub(in crate::transaction) type Publishers = BTreeMap<usize, Publisher>;
+pub(in crate::transaction) type Publishers = OrderedMap<usize, Publisher>;
 
 /// A member that publishes.
 #[derive(Debug, Clone)]
 pub(in crate::transaction) struct Publisher {
     pub(in crate::transaction) publishes: Publishes,
     /// The slots that the member has used, or `None` for all that the attempt holds.
-    pub(in crate::transaction) slots: Option<BTreeSet<Slot>>,
+    pub(in crate::transaction) slots: Option<OrderedSet<Slot>>,
 }
 
 impl Attempt {
@@ -76,8 +76,9 @@ impl Attempt {
         };
         self.publishers =
             publishers.into_iter().map(|(member, publisher)| (member, sequences_of(publisher))).collect();
-        let mut by_part = BTreeMap::<usize, Vec<u8>>::new();
-        for sequence in self.publishers.iter().flat_map(|(_, sequences)| sequences).collect::<BTreeSet<_>>() {
+        let mut by_part = OrderedMap::<usize, Vec<u8>>::new();
+        for sequence in self.publishers.iter().flat_map(|(_, sequences)| sequences).collect::<OrderedSet<_>>()
+        {
             if let Some(i) = self.position(plan.partition_count.of(sequence.slot())) {
                 by_part.entry(i).or_default().extend(sequence.0.to_le_bytes());
             }
@@ -106,9 +107,9 @@ impl Attempt {
     #[cold]
     pub(super) fn commit_sequenced(&mut self, plan: &mut Plan, out: &mut Output) {
         let answered = self.parts.iter().flat_map(|part| SequenceNumber::decode_all(&part.replies));
-        let first: BTreeMap<_, _> =
+        let first: OrderedMap<_, _> =
             answered.map(|sequence_number| (sequence_number.sequence, sequence_number)).collect();
-        let mut last = BTreeMap::<Sequence, SequenceNumber>::new();
+        let mut last = OrderedMap::<Sequence, SequenceNumber>::new();
         for (member, sequences) in core::mem::take(&mut self.publishers) {
             // A partition that has not reached the feature level gives no sequence numbers.
             for sequence_number in sequences.iter().filter_map(|sequence| first.get(sequence)) {

@@ -13,9 +13,10 @@
 use super::member::{BYTES_MAX, COMMANDS_MAX, Kind, Member};
 use super::slot_set::SlotSet;
 use crate::limits::Limits;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::PartitionCount;
 use ringfort_session::clients::{HeldBytes, WorkerClients};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// Most members of a group.
 pub(in crate::transaction) const MEMBERS_MAX: usize = 128;
@@ -113,7 +114,7 @@ pub(in crate::transaction) struct Queue {
     /// The transactions that have not started, the longest waiting first.
     waiting: VecDeque<Member>,
     /// The running groups, by the client of their first member.
-    running: BTreeMap<u64, Group>,
+    running: OrderedMap<u64, Group>,
     in_use: InUse,
     bounds: Bounds,
     /// Whether a transaction has arrived, ended or become slow since the last [`Self::start`].

@@ -1,8 +1,8 @@
 //! The texts of the scripts that a worker has run lately. The partitions store scripts; this only saves asking them.
 
 use ringfort_lua::Sha;
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::functions::{Library, Text};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// How long a text is used before a partition is asked again, in µs. A SCRIPT FLUSH through another proxy shows by then.
@@ -15,9 +15,9 @@ const ENTRY_BYTES: usize = 128;
 #[derive(Debug, Default)]
 pub(super) struct Bodies {
     /// Each text, with the time at which it was last known to be stored.
-    scripts: BTreeMap<Sha, (Arc<[u8]>, u64)>,
+    scripts: OrderedMap<Sha, (Arc<[u8]>, u64)>,
     /// The SHA1 of each library, by its name and version. Hashing a library takes longer than most calls.
-    libraries: BTreeMap<(Text, u64), Sha>,
+    libraries: OrderedMap<(Text, u64), Sha>,
     bytes: usize,
     /// The process's count of flushes when the entries were made.
     flushes: u64,

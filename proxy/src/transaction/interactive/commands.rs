@@ -8,11 +8,11 @@ use crate::gather::{Gather, Join};
 use crate::route;
 use crate::transaction::plan::{is_about_all_keys, key_slots, needs_all_databases, sorts_over_slots};
 use core::ops::Range;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, ReplyWriter, Scope, reply};
 use ringfort_ring::PartitionId;
 use ringfort_session::ClientCommand;
 use ringfort_wire::distributed::WRITES_BYTES_MAX;
-use std::collections::BTreeMap;
 
 /// Most bytes of a conditional MSETEX without its pairs. Each part gets a copy of those, and valid options are far shorter.
 const OPTIONS_BYTES_MAX: usize = 1024;
@@ -105,7 +105,7 @@ async fn set_if(context: &mut Context, command: &ClientCommand<'_>) -> Result<Ve
 /// Splits a command by the holds of its keys. Returns the parts, and the keys sorted by part.
 fn parts_of(context: &Context, command: &ClientCommand<'_>) -> Result<(Vec<Call>, Vec<route::Key>), Stop> {
     // The router groups keys by partition, so each hold poses as one.
-    let mut numbers = BTreeMap::new();
+    let mut numbers = OrderedMap::new();
     let keys = route::sort_keys(command, |key| {
         let next = PartitionId(numbers.len() as u16);
         *numbers.entry(context.hold_of(context.slot_of(key))).or_insert(next)

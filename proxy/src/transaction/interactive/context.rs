@@ -14,6 +14,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use core::task::Poll;
 use parking_lot::Mutex;
 use ringfort_lua::Limits;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, Protocol, reply};
 use ringfort_ring::{PartitionId, SLOTS, Slot};
 use ringfort_session::random::Random;
@@ -26,7 +27,6 @@ use ringfort_wire::monitored::LIST_BYTES_MAX;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
 use ringfort_wire::{ClusterMap, settings};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Holds in one partition after which the next one takes all its other slots. That bounds the round trips of a script that
@@ -122,7 +122,7 @@ pub(super) struct Context {
     pub(super) script_time_us: u64,
     time_limit_ms: u64,
     exchange: Arc<Mutex<Exchange>>,
-    holds: BTreeMap<PartitionId, Vec<Hold>>,
+    holds: OrderedMap<PartitionId, Vec<Hold>>,
     /// `None` if the attempt holds nothing.
     home: Option<PartitionId>,
     last_try: u32,
@@ -300,7 +300,7 @@ impl Context {
 
     /// Compares watched keys, each given in its encoding and with its hold.
     pub(super) async fn compare(&mut self, watched_keys: Vec<Call>) -> Result<(), Stop> {
-        let mut batches = BTreeMap::<_, Batch>::new();
+        let mut batches = OrderedMap::<_, Batch>::new();
         for (hold, watched_key) in watched_keys {
             batches.entry(hold).or_default().watched_keys.extend(watched_key);
         }
@@ -314,7 +314,7 @@ impl Context {
 
     /// Tries commands, and returns their replies. Commands of one hold run in their order, and the holds at the same time.
     pub(super) async fn call_all(&mut self, calls: Vec<Call>, effect: Effect) -> Result<Vec<Vec<u8>>, Stop> {
-        let (mut batches, mut replies) = (BTreeMap::<_, Batch>::new(), vec![Vec::new(); calls.len()]);
+        let (mut batches, mut replies) = (OrderedMap::<_, Batch>::new(), vec![Vec::new(); calls.len()]);
         for (position, (hold, command)) in calls.into_iter().enumerate() {
             let batch = batches.entry(hold).or_default();
             put_bytes(&mut batch.commands, &command);
@@ -346,7 +346,7 @@ impl Context {
 
     async fn try_batches(
         &mut self,
-        mut batches: BTreeMap<HoldId, Batch>,
+        mut batches: OrderedMap<HoldId, Batch>,
         effect: Effect,
         replies: &mut [Vec<u8>],
     ) -> Result<(), Stop> {
@@ -445,7 +445,7 @@ impl Context {
         self.home.map_or(Ok(()), |home| self.writes.add(home, &write))
     }
 
-    pub(super) fn take_writes(&mut self) -> Result<BTreeMap<PartitionId, Vec<u8>>, Stop> {
+    pub(super) fn take_writes(&mut self) -> Result<OrderedMap<PartitionId, Vec<u8>>, Stop> {
         core::mem::take(&mut self.writes).finish()
     }
 

@@ -6,13 +6,13 @@ use super::commands::is_nil;
 use super::context::{Call, Context, Effect, HoldId};
 use crate::route;
 use crate::transaction::plan::key_slots;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::commands::is_option;
 use ringfort_resp::reply::{self, bulk_content};
 use ringfort_resp::{Command, parse_i64};
 use ringfort_ring::UNSHARDED_DATABASES;
 use ringfort_session::ClientCommand;
 use ringfort_wire::distributed::copied_keys::COPIED_KEYS_BYTES_MAX;
-use std::collections::BTreeMap;
 
 /// Most bytes of a key that an error shows.
 const SHOWN_KEY_BYTES: usize = 100;
@@ -21,7 +21,7 @@ const SHOWN_KEY_BYTES: usize = 100;
 const SHARED_BYTES_MAX: i64 = 1 << 20;
 
 /// The distinct keys of a command, each as its database and name, with their holds.
-type Keys<'a> = BTreeMap<(u8, &'a [u8]), HoldId>;
+type Keys<'a> = OrderedMap<(u8, &'a [u8]), HoldId>;
 
 /// A command whose keys are divided into those of its host and its copied keys.
 struct Placed<'a> {
@@ -127,7 +127,7 @@ async fn place<'a>(
     let usages = commands.iter().flat_map(|(_, keys)| keys).map(usage).collect();
     let mut sizes = context.call_all(usages, Effect::Discard).await?.into_iter();
     let place = |(command, keys): (_, Keys<'a>)| {
-        let mut bytes = BTreeMap::<HoldId, i64>::new();
+        let mut bytes = OrderedMap::<HoldId, i64>::new();
         for (hold, size) in keys.values().zip(&mut sizes) {
             *bytes.entry(*hold).or_default() += reply::integer(&size).unwrap_or(0);
         }

@@ -7,6 +7,7 @@ use super::script::Ended;
 use super::{Stop, commands, copied_keys};
 use crate::transaction::attempt::REPLIES_BYTES_MAX;
 use crate::transaction::plan::{Needs, is_about_all_keys};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands, Slots};
 use ringfort_wire::carried;
@@ -14,7 +15,6 @@ use ringfort_wire::frame::Reader;
 use ringfort_wire::monitored::LIST_BYTES_MAX;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::{Commands, WatchedKey};
-use std::collections::BTreeMap;
 
 /// Time after which no further member of a commit group begins, in µs. The earlier members are waiting for their replies.
 const GROUP_US: u64 = 20_000;
@@ -30,7 +30,7 @@ struct Wave {
     /// Each with its position among all commands of the wave.
     with_copied_keys: Vec<(usize, OwnedCommand)>,
     /// The hashes of their keys, and whether each is written.
-    guarded: BTreeMap<u64, bool>,
+    guarded: OrderedMap<u64, bool>,
 }
 
 impl Wave {

@@ -5,13 +5,13 @@
 use super::Stop;
 use super::commands::is_nil;
 use super::context::{Context, Effect, HoldId};
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::commands::is_option;
 use ringfort_resp::reply::bulk_content;
 use ringfort_resp::{Command, timeout};
 use ringfort_ring::PartitionId;
 use ringfort_session::ClientCommand;
 use ringfort_wire::ClusterMap;
-use std::collections::BTreeSet;
 
 const ZERO: &[u8] = b":0\r\n";
 
@@ -112,7 +112,12 @@ pub(super) fn share_nodes(map: &ClusterMap, partitions: [PartitionId; 2]) -> boo
     let [one, other] = partitions.map(|partition| {
         let group = map.groups.get(usize::from(partition.0))?;
         Some(
-            group.replicas.iter().chain(&group.leaving).map(|replica| &replica.node).collect::<BTreeSet<_>>(),
+            group
+                .replicas
+                .iter()
+                .chain(&group.leaving)
+                .map(|replica| &replica.node)
+                .collect::<OrderedSet<_>>(),
         )
     });
     one.is_some() && one == other

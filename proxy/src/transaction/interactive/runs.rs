@@ -17,9 +17,9 @@ use super::script::{self, Ended, ProxyScriptRun, SLICE_UNITS, Waiting};
 use super::{Pace, Request, Stop, commands};
 use crate::transaction::plan::is_about_all_keys;
 use ringfort_lua::Step;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::{Command, reply};
 use ringfort_session::{ClientCommand, OwnedCommand, Slots, script_client};
-use std::collections::{BTreeMap, BTreeSet};
 use twox_hash::XxHash3_64;
 
 /// Most scripts that run at the same time. Each needs an engine.
@@ -59,11 +59,11 @@ pub(super) struct Runs {
     states: Vec<State>,
     calls: Calls,
     /// The hashes of the scripts' declared keys.
-    declared: BTreeSet<u64>,
+    declared: OrderedSet<u64>,
     /// By the hash of a key. It leaves out the database, because MOVE uses its key in two.
-    uses: BTreeMap<u64, LastUse>,
+    uses: OrderedMap<u64, LastUse>,
     /// The hashes of the keys that the last SCAN has found, and that no call with one slot has written since.
-    scanned: BTreeSet<u64>,
+    scanned: OrderedSet<u64>,
     /// The work of partitions that no engine has been charged for yet, in steps.
     uncharged: u64,
     /// The units that the engines have used since the worker last served others.
@@ -295,7 +295,7 @@ async fn call_alone(
 }
 
 /// The hashes of the keys in a reply to SCAN; `None` for an error.
-fn scanned_hashes(batch: &[u8]) -> Option<BTreeSet<u64>> {
+fn scanned_hashes(batch: &[u8]) -> Option<OrderedSet<u64>> {
     let keys = reply::array_elements(reply::array_elements(batch)?.pop()?)?;
     Some(keys.into_iter().filter_map(reply::bulk_content).map(XxHash3_64::oneshot).collect())
 }

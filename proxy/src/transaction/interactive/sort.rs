@@ -5,10 +5,10 @@
 
 use super::context::{Context, Effect, HoldId};
 use super::{Request, Stop, copied_keys};
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::reply::{self, bulk_content};
 use ringfort_resp::{Command, ReplyWriter, SortOption, SortPattern, sort_options};
 use ringfort_session::{ClientCommand, OwnedCommand};
-use std::collections::BTreeSet;
 
 /// Most bytes of the strings of BY, and of the result, as for the reply of one partition.
 const STRINGS_BYTES_MAX: usize = 48 << 20;
@@ -132,7 +132,7 @@ async fn fetch(context: &mut Context, database: u8, mut lookups: Lookups<'_>) ->
 
 /// Holds the slots of all lookups at once. With one more hold for each round, each round would need more `Try` steps.
 async fn hold_keys(context: &mut Context, mut lookups: Lookups<'_>) -> Result<(), Stop> {
-    let (mut slots, mut bytes) = (BTreeSet::new(), 0);
+    let (mut slots, mut bytes) = (OrderedSet::new(), 0);
     while let Some(round) = lookups.take_round() {
         bytes += round.iter().map(Lookup::bytes).sum::<usize>();
         if bytes > LOOKUPS_BYTES_MAX {

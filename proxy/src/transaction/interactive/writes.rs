@@ -12,6 +12,7 @@ use super::Stop;
 use super::context::too_many_writes;
 use crate::transaction::plan::Needs;
 use core::ops::RangeInclusive;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::commands::is_option;
 use ringfort_resp::{Command, parse_i64};
 use ringfort_ring::PartitionId;
@@ -19,7 +20,6 @@ use ringfort_session::{ClientCommand, encode_command};
 use ringfort_wire::distributed::copied_keys::without_value;
 use ringfort_wire::distributed::{WRITES_BYTES_MAX, Write, WriteSource, Writes};
 use ringfort_wire::request::CommandBody;
-use std::collections::BTreeMap;
 
 /// Most bytes of the writes while copies among them may still be overwritten or deleted.
 const COPIED_BYTES_MAX: usize = 256 << 20;
@@ -28,9 +28,9 @@ const COPIED_BYTES_MAX: usize = 256 << 20;
 #[derive(Debug, Default)]
 pub(super) struct KeptWrites {
     /// The encoded writes of each partition. A copy is a piece of its own, and never the last one.
-    pieces: BTreeMap<PartitionId, Vec<Vec<u8>>>,
+    pieces: OrderedMap<PartitionId, Vec<Vec<u8>>>,
     /// For each partition and database, the copies that no write has read: their keys, and the indexes of their pieces.
-    unread: BTreeMap<(PartitionId, u8), BTreeMap<Vec<u8>, usize>>,
+    unread: OrderedMap<(PartitionId, u8), OrderedMap<Vec<u8>, usize>>,
     bytes: usize,
     unread_bytes: usize,
     has_read_copy: bool,
@@ -96,7 +96,7 @@ impl KeptWrites {
     }
 
     /// Returns the encoded writes for each partition's `Run`.
-    pub(super) fn finish(self) -> Result<BTreeMap<PartitionId, Vec<u8>>, Stop> {
+    pub(super) fn finish(self) -> Result<OrderedMap<PartitionId, Vec<u8>>, Stop> {
         self.check_commit(self.bytes)?;
         let join =
             |pieces: Vec<Vec<u8>>| <[_; 1]>::try_from(pieces).map_or_else(|all| all.concat(), |[only]| only);

@@ -114,7 +114,7 @@ fn a_slot_or_partition_that_one_member_cannot_get_holds_up_no_other() {
 #[test]
 fn a_burst_becomes_groups_of_a_bounded_size() {
     let mut bench = Bench::new();
-    let mut slots = std::collections::BTreeSet::new();
+    let mut slots = ringfort_ordered::OrderedSet::new();
     let mut keys = (0..).map(|n| format!("k{n}")).filter(|key| slots.insert(slot_of(key.as_bytes())));
     let mut rename = || format!("RENAME {} {}", keys.next().unwrap(), keys.next().unwrap());
     for client in 0..(PARTS_MAX / 2 + MEMBERS_MAX + 1) as u64 {

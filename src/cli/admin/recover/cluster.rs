@@ -1,8 +1,8 @@
 //! Recovers a cluster whose meta group has lost its majority. [`ringfort_cluster::meta::successor`] describes the protocol.
 
 use ringfort_cluster::sort;
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::level::OLDEST_SERVED;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -33,8 +33,8 @@ const SILENCE_TIMEOUT_US: u64 = 15_000_000;
 #[derive(PartialEq)]
 struct Loss {
     map: ClusterMap,
-    survivors: BTreeSet<NodeId>,
-    lost: BTreeSet<NodeId>,
+    survivors: OrderedSet<NodeId>,
+    lost: OrderedSet<NodeId>,
     /// The peer address of the first survivor, which founds the new meta group.
     founder_address: String,
 }
@@ -110,7 +110,7 @@ impl Loss {
             );
         };
         let joined = map.nodes.iter().filter(|node| node.store_id != 0).map(|node| &node.id);
-        let lost: BTreeSet<NodeId> = joined.filter(|id| !survivors.contains(id)).cloned().collect();
+        let lost: OrderedSet<NodeId> = joined.filter(|id| !survivors.contains(id)).cloned().collect();
         anyhow::ensure!(
             !lost.is_empty() && Remains::of(&map.meta, &survivors) != Remains::Majority,
             "the meta group has no leader, but enough of its nodes answer ({}), so nothing is recovered: wait until they \
@@ -163,7 +163,7 @@ fn wait(
     meta_group: &MetaGroup,
     config: &Config,
     mut map: ClusterMap,
-    survivors: &BTreeSet<NodeId>,
+    survivors: &OrderedSet<NodeId>,
 ) -> anyhow::Result<ClusterMap> {
     let mut changed_us = SystemClock.now().boot_us;
     let mut answered_us = changed_us;
@@ -172,7 +172,7 @@ fn wait(
         pause(POLL);
         let survey = Survey::of(meta_group, config, &map);
         let now_us = SystemClock.now().boot_us;
-        let silent = survivors - &survey.survivor_ids();
+        let silent = OrderedSet::from_iter(survivors.difference(&survey.survivor_ids()).cloned());
         if let Some(newer) = survey.map.filter(|newer| newer.epoch > map.epoch) {
             map = newer;
             changed_us = now_us;

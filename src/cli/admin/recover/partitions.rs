@@ -1,7 +1,7 @@
 //! Restarts partitions that have lost their majority, in a cluster whose meta group still has one.
 
 use ringfort_net::gate;
-use std::collections::BTreeSet;
+use ringfort_ordered::OrderedSet;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -80,7 +80,7 @@ pub(super) fn run(
         if waiting.is_empty() {
             break running;
         }
-        let mut awaited = BTreeSet::new();
+        let mut awaited = OrderedSet::new();
         for (partition, group) in &waiting {
             // The restart deletes every log that was not reported, so it waits for a node that is only slow.
             let slow: Vec<_> =
@@ -128,7 +128,7 @@ fn selected<'a>(map: &'a ClusterMap, partitions: &'a [u16]) -> impl Iterator<Ite
 }
 
 /// Whether a group has no leader only because its founder, on a running node, has yet to take over the old log.
-fn is_restarting(group: &MapGroup, running: &BTreeSet<NodeId>) -> bool {
+fn is_restarting(group: &MapGroup, running: &OrderedSet<NodeId>) -> bool {
     let mut voters = group.replicas.iter().filter(|replica| !group.is_unproven(replica.id));
     group.recovery.as_ref().is_some_and(|recovery| recovery.is_awaited)
         && voters.all(|replica| running.contains(&replica.node) && group.quarantined(replica.id).is_none())

@@ -1,10 +1,9 @@
 //! Finds out at the peer ports which members of a cluster still run on their data folders.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use ringfort_client::terminal::escape;
 use ringfort_cluster::config::Config;
 use ringfort_net::presence::Presence;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use ringfort_toolkit::access::meta_group::MetaGroup;
 use ringfort_wire::ClusterMap;
@@ -14,9 +13,9 @@ pub(super) struct Survey {
     /// The newest map of any node, with its passwords and users. `None` if no node of the cluster has answered.
     pub(super) map: Option<ClusterMap>,
     /// The members that answer with their data folder and a map of the cluster, each with the address of its peer port.
-    pub(super) survivors: BTreeMap<NodeId, String>,
+    pub(super) survivors: OrderedMap<NodeId, String>,
     /// The other members that may be running, each with a sentence about what was found.
-    pub(super) doubtful: BTreeMap<NodeId, String>,
+    pub(super) doubtful: OrderedMap<NodeId, String>,
 }
 
 impl Survey {
@@ -31,7 +30,7 @@ impl Survey {
             _ => None,
         });
         let newest = maps.max_by_key(|map| map.epoch);
-        let (mut survivors, mut doubtful) = (BTreeMap::new(), BTreeMap::new());
+        let (mut survivors, mut doubtful) = (OrderedMap::new(), OrderedMap::new());
         for member in newest.unwrap_or(known).nodes.iter().filter(|member| member.store_id != 0) {
             for (at, presence) in answers.iter().filter(|(_, presence)| presence.may_have(member.store_id)) {
                 let why = match presence {
@@ -51,7 +50,7 @@ impl Survey {
         Self { map: newest.cloned(), survivors, doubtful }
     }
 
-    pub(super) fn survivor_ids(&self) -> BTreeSet<NodeId> {
+    pub(super) fn survivor_ids(&self) -> OrderedSet<NodeId> {
         self.survivors.keys().cloned().collect()
     }
 }

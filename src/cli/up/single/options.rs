@@ -1,9 +1,9 @@
 //! Decides what the directives of `redis-server` mean for a single server. A later one overrides an earlier one.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_session::{Persistence, StopMode};
 use ringfort_toolkit::users::Users;
 use ringfort_wire::acl::{DEFAULT_USER, User, check_name};
@@ -74,13 +74,13 @@ pub(super) struct Options {
     pub(super) log_file: Option<PathBuf>,
     pub(super) log_level: &'static str,
     pub(super) acl_file: Option<PathBuf>,
-    pub(super) users: BTreeMap<String, User>,
+    pub(super) users: OrderedMap<String, User>,
     /// The value of every setting that can be changed.
-    pub(super) settings: BTreeMap<String, String>,
+    pub(super) settings: OrderedMap<String, String>,
     /// What the user must be told.
     pub(super) notes: Vec<String>,
     pub(super) warnings: Vec<String>,
-    ignored: BTreeSet<String>,
+    ignored: OrderedSet<String>,
 }
 
 impl Options {

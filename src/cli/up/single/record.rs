@@ -7,11 +7,11 @@
 //! | `appends` | The path within `dir` of the manifest that the server saves to. It is absent under `appendonly no`. |
 //! | `saved` | The last run has ended with a save, so the folder has no write that the files lack. |
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use ringfort_ordered::OrderedMap;
 use serde::{Deserialize, Serialize};
 
 use super::redis_files::RedisFile;
@@ -46,7 +46,7 @@ impl Record {
 
     /// That version has recorded only fingerprints, also of files that it has not loaded.
     fn of_version_0_5(json: &[u8]) -> Self {
-        let fingerprints: BTreeMap<PathBuf, String> = serde_json::from_slice(json).unwrap_or_default();
+        let fingerprints: OrderedMap<PathBuf, String> = serde_json::from_slice(json).unwrap_or_default();
         let file = |(name, fingerprint)| RedisFile { name, fingerprint, ..RedisFile::default() };
         Self::new(fingerprints.into_iter().map(file).collect())
     }

@@ -10,9 +10,9 @@ use crate::node::listeners::{self, ClientAcceptor};
 use anyhow::Context as _;
 use ringfort_cluster::node_report::NodeState;
 use ringfort_engine::worker::shell::Inbox;
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::PeerSecret;
 use ringfort_wire::settings::{MAXMEMORY, REQUIREPASS};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -31,7 +31,7 @@ pub(super) async fn run(
     Node { control, config, .. }: &Node,
     ports: &ClientPorts,
     inboxes: &[Arc<Inbox>],
-    settings: &BTreeMap<String, String>,
+    settings: &OrderedMap<String, String>,
     load: Box<dyn FirstLoad>,
 ) -> anyhow::Result<()> {
     let password = format!("{:032x}", crate::node::random()?);
@@ -41,7 +41,7 @@ pub(super) async fn run(
     settings.retain(|name, _| ["hash-max-", "set-max-", "zset-max-"].iter().any(|it| name.starts_with(it)));
     settings.insert(MAXMEMORY.to_owned(), "0".to_owned());
     settings.insert(REQUIREPASS.to_owned(), password);
-    configure(control, &BTreeMap::new(), &settings).await?;
+    configure(control, &OrderedMap::new(), &settings).await?;
 
     let acceptor = Arc::new(ClientAcceptor::new(Arc::clone(&control.shared), inboxes.to_vec()));
     let mut acceptors = JoinSet::new();

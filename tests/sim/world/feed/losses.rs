@@ -4,10 +4,10 @@
 use super::positions_of;
 use crate::options::SECOND;
 use crate::world::World;
+use ringfort_ordered::OrderedMap;
 use ringfort_transfer::feed::core::Checkpoint;
 use ringfort_wire::GroupId;
 use ringfort_wire::feed::Position;
-use std::collections::BTreeMap;
 
 /// A feed that is so far behind may outlast the waits for it, or for an absent node.
 const LATE_US: u64 = 4 * SECOND;
@@ -16,9 +16,9 @@ const LATE_US: u64 = 4 * SECOND;
 #[derive(Default)]
 pub(super) struct Losses {
     /// When each node has last lost its units, or has been of no use to the feed.
-    lost: BTreeMap<usize, Vec<Position>>,
+    lost: OrderedMap<usize, Vec<Position>>,
     /// When each node has last received a snapshot in place of entries.
-    skipped: BTreeMap<usize, Vec<Position>>,
+    skipped: OrderedMap<usize, Vec<Position>>,
     /// A moment that the feed has not reached.
     awaited: (u64, Vec<Position>),
 }

@@ -1,5 +1,6 @@
 //! A replica of the feed: one store for all slots, in which nothing expires by itself.
 
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_rdb::write::file::{self, Format};
 use ringfort_rdb::{Dialect, FileError, FileLimits, FileReader, Record, Value};
 use ringfort_resp::{Command, Protocol, ReplyWriter, commands, reply};
@@ -8,14 +9,13 @@ use ringfort_store::{ApplyContext, Exported, Store};
 use ringfort_testing::{MemDisk, Rng};
 use ringfort_transfer::feed::core::BacklogReader;
 use ringfort_transfer::segments::Extent;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The database of the feed's own clients, which no other workload uses.
 pub(super) const DATABASE: u8 = 13;
 
 /// The expiry and the value of each key, by its database and name.
-pub(super) type Contents = BTreeMap<(u8, Vec<u8>), (Option<u64>, Content)>;
+pub(super) type Contents = OrderedMap<(u8, Vec<u8>), (Option<u64>, Content)>;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Content {
@@ -34,7 +34,7 @@ pub(super) struct Reader {
     stream: Vec<u8>,
     /// The first write of the feed's own clients that was sent after the copy's cut.
     first_write: u64,
-    seen: BTreeSet<u64>,
+    seen: OrderedSet<u64>,
 }
 
 impl Reader {
@@ -43,7 +43,7 @@ impl Reader {
         store.set_following(u32::MAX);
         store.set_importing(true);
         let mut reader =
-            Self { id, splits, store, start, stream: Vec::new(), first_write, seen: BTreeSet::new() };
+            Self { id, splits, store, start, stream: Vec::new(), first_write, seen: OrderedSet::new() };
         for ((database, key), (expiry, value)) in copy {
             let at = expiry.unwrap_or(0).to_string();
             let payload = match value {
@@ -84,7 +84,7 @@ impl Reader {
     fn apply_batches(&mut self, mut bytes: &[u8]) -> Result<(), String> {
         let number = |digits: &[u8]| ringfort_resp::parse_i64(digits).expect("a number") as u64;
         let (mut database, mut is_in_multi) = (None, false);
-        let mut halves = BTreeSet::new();
+        let mut halves = OrderedSet::new();
         while let Some((words, len)) = reply::parse(bytes).map_err(|error| error.to_string())? {
             bytes = &bytes[len..];
             let words: Vec<_> =
@@ -140,7 +140,7 @@ impl Reader {
         })
     }
 
-    pub(super) fn check_acknowledged(&self, acknowledged: &BTreeSet<u64>) -> Result<(), String> {
+    pub(super) fn check_acknowledged(&self, acknowledged: &OrderedSet<u64>) -> Result<(), String> {
         let lost = acknowledged.range(self.first_write..).find(|write| !self.seen.contains(*write));
         lost.map_or(Ok(()), |write| Err(format!("lossless_cut_over: the reader lacks write {write}")))
     }
@@ -176,10 +176,10 @@ pub(super) fn contents<'a>(stores: impl IntoIterator<Item = &'a Store>) -> Conte
 fn comparable(content: &Content) -> Content {
     let Content::Plain(value) = content else { return content.clone() };
     Content::Plain(match value.clone() {
-        Value::Set(members) => Value::Set(BTreeSet::from_iter(&members).into_iter().collect()),
+        Value::Set(members) => Value::Set(OrderedSet::from_iter(&members).into_iter().collect()),
         Value::Hash(hash) => {
             let mut sorted = ringfort_rdb::Hash::default();
-            BTreeSet::from_iter(hash.iter())
+            OrderedSet::from_iter(hash.iter())
                 .into_iter()
                 .for_each(|(field, value, at)| sorted.push(field, value, at));
             Value::Hash(sorted)

@@ -3,7 +3,7 @@
 use super::list::{List, needs};
 use clap::builder::ValueRange;
 use clap::{Arg, ArgAction, Command, Id};
-use std::collections::{BTreeMap, BTreeSet};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use std::path::Path;
 
 /// Adds a program's subcommands, arguments and their values. Hidden arguments are not promised.
@@ -20,7 +20,7 @@ pub(super) fn add(program: &Command, list: &mut List) {
 
 /// The help texts of each argument, from all subcommands. One subcommand's help may list the values that the others
 /// accept too.
-type Help = BTreeMap<Id, Vec<String>>;
+type Help = OrderedMap<Id, Vec<String>>;
 
 fn add_command(path: &str, command: &Command, help: &Help, list: &mut List) {
     list.add(path);
@@ -76,13 +76,13 @@ fn forms(arg: &Arg, help: &Help) -> Vec<String> {
 
 /// Returns the keywords that an argument accepts: those of its possible values and of the words in its help that its
 /// parser accepts. The set is empty for an argument that accepts any text.
-fn words(arg: &Arg, help: &Help) -> BTreeSet<String> {
+fn words(arg: &Arg, help: &Help) -> OrderedSet<String> {
     let accepts = |word: &str| {
         let same = Arg::new("word").value_parser(arg.get_value_parser().clone());
         Command::new("program").arg(same).try_get_matches_from(["program", word]).is_ok()
     };
     if accepts("no-such-word") {
-        return BTreeSet::new();
+        return OrderedSet::new();
     }
     let help = help.get(arg.get_id()).map_or(&[][..], Vec::as_slice);
     let told = help.iter().flat_map(|text| text.split([' ', ',', ';', '(', ')', '[', ']']));

@@ -1,19 +1,19 @@
 //! Derives the fields and types of a JSON output from examples.
 
 use super::list::List;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use serde_json::Value as Json;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Objects whose keys are data, such as node ids or error texts, and not field names.
 const MAPS: [&str; 2] = ["cuts", "errors"];
 
 /// The fields seen in the examples of one output. A field's path is written as in `jq`: `groups[].followers[].in_sync`.
 #[derive(Debug, Default)]
-pub(super) struct Fields(BTreeMap<String, Field>);
+pub(super) struct Fields(OrderedMap<String, Field>);
 
 #[derive(Debug, Default)]
 struct Field {
-    types: BTreeSet<&'static str>,
+    types: OrderedSet<&'static str>,
     values: usize,
     nulls: usize,
 }

@@ -2,7 +2,7 @@
 //! removing one takes a manual edit.
 
 use core::fmt::{Display, Write as _};
-use std::collections::BTreeSet;
+use ringfort_ordered::OrderedSet;
 use std::path::PathBuf;
 
 /// Environment variable that makes the tests add new promises to the files.
@@ -18,13 +18,13 @@ const HEAD: &str = "\
 #[derive(Debug)]
 pub(super) struct List {
     name: &'static str,
-    offered: BTreeSet<String>,
+    offered: OrderedSet<String>,
 }
 
 impl List {
     /// Creates an empty list, to be compared with `tests/promises/NAME.txt`.
     pub(super) fn new(name: &'static str) -> Self {
-        Self { name, offered: BTreeSet::new() }
+        Self { name, offered: OrderedSet::new() }
     }
 
     /// Adds one thing that a program may rely on.
@@ -43,7 +43,7 @@ impl List {
 /// Returns the line that lists all required arguments or keys of `what`. Requiring another one would break programs
 /// that omit it.
 pub(super) fn needs(what: impl Display, names: impl IntoIterator<Item = impl Display>) -> String {
-    let names: BTreeSet<_> = names.into_iter().map(|name| format!(" {name}")).collect();
+    let names: OrderedSet<_> = names.into_iter().map(|name| format!(" {name}")).collect();
     if names.is_empty() {
         return format!("{what} needs nothing");
     }
@@ -59,7 +59,7 @@ pub(super) fn check(lists: impl IntoIterator<Item = List>) {
         let file = format!("tests/promises/{name}.txt");
         let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(&file);
         let mut promised = read(&std::fs::read_to_string(&path).unwrap_or_default());
-        if is_update && !promised.is_superset(&offered) {
+        if is_update && !offered.is_subset(&promised) {
             promised.extend(offered.iter().cloned());
             std::fs::write(&path, write(&promised)).unwrap_or_else(|error| panic!("{file}: {error}"));
         }
@@ -68,17 +68,17 @@ pub(super) fn check(lists: impl IntoIterator<Item = List>) {
     assert!(problems.is_empty(), "\n{problems}");
 }
 
-fn read(text: &str) -> BTreeSet<String> {
+fn read(text: &str) -> OrderedSet<String> {
     text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(str::to_owned).collect()
 }
 
-fn write(promised: &BTreeSet<String>) -> String {
+fn write(promised: &OrderedSet<String>) -> String {
     promised.iter().fold(HEAD.to_owned(), |text, line| text + line + "\n")
 }
 
 /// Describes the differences between a file and the code, and what to do about them. Returns an empty string if there
 /// are none.
-fn judge(file: &str, promised: &BTreeSet<String>, offered: &BTreeSet<String>) -> String {
+fn judge(file: &str, promised: &OrderedSet<String>, offered: &OrderedSet<String>) -> String {
     let mut text = String::new();
     let mut tell = |sign: char, lines: Vec<&String>, before: &str, after: &str| {
         if !lines.is_empty() {
@@ -104,7 +104,7 @@ fn judge(file: &str, promised: &BTreeSet<String>, offered: &BTreeSet<String>) ->
 
 #[test]
 fn a_list_grows_by_itself_and_never_shrinks() {
-    let set = |lines: &[&str]| lines.iter().map(|line| (*line).to_owned()).collect::<BTreeSet<_>>();
+    let set = |lines: &[&str]| lines.iter().map(|line| (*line).to_owned()).collect::<OrderedSet<_>>();
     let promised = set(&["get arity 2", "set arity -3"]);
     assert_eq!(read(&write(&promised)), promised);
     assert_eq!(judge("x.txt", &promised, &promised), "");

@@ -6,11 +6,12 @@
 //! is greedy edge colouring of the graph of senders and receivers, as in open-shop scheduling without lookahead.
 
 use crate::sort;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::{NodeId, ReplicaSet};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::{MapGroup, MapNode, MapReplica};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::BinaryHeap;
 
 /// A candidate for the next change of a group's replicas.
 #[derive(Debug)]
@@ -39,7 +40,11 @@ impl Exchange {
     ///
     /// While there are replicas both to add and to remove, each step swaps one for one. The rest then happens in one
     /// step. A swap within one of the `zones` comes first, because another order could give a zone the majority for a while.
-    pub(super) fn next(group: &MapGroup, target: &ReplicaSet, zones: &BTreeMap<NodeId, String>) -> Vec<Self> {
+    pub(super) fn next(
+        group: &MapGroup,
+        target: &ReplicaSet,
+        zones: &OrderedMap<NodeId, String>,
+    ) -> Vec<Self> {
         let come = || target.replicas.iter().filter(|node| group.replica_on(node).is_none()).cloned();
         let placed = group.replicas.iter().map(|replica| &replica.node);
         let mut go: Vec<NodeId> = placed.filter(|node| !target.replicas.contains(node)).cloned().collect();
@@ -83,11 +88,11 @@ pub(crate) fn seeder(group: &MapGroup) -> &NodeId {
 #[derive(Debug)]
 pub(super) struct MoveCapacity {
     /// Nodes whose data folder is known. A node that has only been added to the members cannot receive replicas yet.
-    joined: BTreeSet<NodeId>,
+    joined: OrderedSet<NodeId>,
     /// Number of replicas that each node is receiving.
-    receives: BTreeMap<NodeId, u16>,
+    receives: OrderedMap<NodeId, u16>,
     /// Number of groups whose state each node is sending.
-    sends: BTreeMap<NodeId, u16>,
+    sends: OrderedMap<NodeId, u16>,
     /// Limit on the sum of both counts for one node.
     at_once: u16,
     /// The id of the next new replica.
@@ -105,7 +110,7 @@ impl MoveCapacity {
             .map(|node| node.id.clone())
             .collect();
         let (at_once, next_replica) = (map.moving.at_once.max(1), map.next_replica);
-        let (receives, sends) = (BTreeMap::new(), BTreeMap::new());
+        let (receives, sends) = (OrderedMap::new(), OrderedMap::new());
         let mut room = Self { joined, receives, sends, at_once, next_replica };
         for (_, group) in map.all_groups().filter(|(_, group)| !group.joining.is_empty()) {
             for replica in group.replicas.iter().filter(|replica| group.joining.contains(&replica.id)) {
@@ -137,7 +142,7 @@ impl MoveCapacity {
     ///
     /// `exchanges` pairs each candidate with its group's index, in ascending order.
     pub(super) fn begin(&mut self, exchanges: Vec<(usize, Exchange)>) -> Vec<StartedMove> {
-        let mut begun: BTreeMap<usize, StartedMove> = BTreeMap::new();
+        let mut begun: OrderedMap<usize, StartedMove> = OrderedMap::new();
         let rank = |room: &Self, at: usize| Some(Reverse((room.load_of(&exchanges[at].1)?, at)));
         let mut waiting: BinaryHeap<_> = (0..exchanges.len()).filter_map(|at| rank(self, at)).collect();
         while let Some(first) = waiting.pop() {
@@ -174,10 +179,10 @@ impl MoveCapacity {
     }
 }
 
-fn count(of: &BTreeMap<NodeId, u16>, node: &NodeId) -> u16 {
+fn count(of: &OrderedMap<NodeId, u16>, node: &NodeId) -> u16 {
     of.get(node).copied().unwrap_or(0)
 }
 
-fn add(to: &mut BTreeMap<NodeId, u16>, node: &NodeId) {
+fn add(to: &mut OrderedMap<NodeId, u16>, node: &NodeId) {
     *to.entry(node.clone()).or_default() += 1;
 }

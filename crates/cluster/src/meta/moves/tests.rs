@@ -1,12 +1,12 @@
 use super::*;
 use crate::meta::{drain, replace};
 use crate::samples::sample_map;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::level;
 use ringfort_ring::{NodeSpec, Placement, place};
 use ringfort_testing::Rng;
 use ringfort_wire::map::{MapReplica, Moving};
 use ringfort_wire::{GroupId, budget};
-use std::collections::{BTreeMap, BTreeSet};
 
 fn member(n: usize, weight: u32) -> Member {
     Member {
@@ -61,11 +61,11 @@ fn unsettled(map: &ClusterMap) -> Vec<u16> {
 
 /// Simulates a group's leader that has carried out the map's replicas and reports it.
 fn finish(map: &mut ClusterMap, id: u16) {
-    finish_without(map, id, &BTreeSet::new(), &mut Rng::new(0));
+    finish_without(map, id, &OrderedSet::new(), &mut Rng::new(0));
 }
 
 /// Like `finish`, but replicas on `lost` nodes never arrive. Whether returning replicas still vote is chosen at random.
-fn finish_without(map: &mut ClusterMap, id: u16, lost: &BTreeSet<NodeId>, random: &mut Rng) {
+fn finish_without(map: &mut ClusterMap, id: u16, lost: &OrderedSet<NodeId>, random: &mut Rng) {
     let group = groups_mut(map).nth(usize::from(id)).unwrap().clone();
     let is_proven = |mapped: &MapReplica| !group.is_unproven(mapped.id);
     let others = group.leaving.len() + group.replicas.iter().filter(|mapped| is_proven(mapped)).count();
@@ -86,8 +86,8 @@ fn finish_without(map: &mut ClusterMap, id: u16, lost: &BTreeSet<NodeId>, random
 /// Checks the invariants that hold in every state.
 fn check_bounds(map: &ClusterMap) {
     assert_eq!(ClusterMap::from_json(&map.to_json()).as_ref(), Ok(map));
-    let mut receives: BTreeMap<&NodeId, u16> = BTreeMap::new();
-    let mut seen = BTreeSet::new();
+    let mut receives: OrderedMap<&NodeId, u16> = OrderedMap::new();
+    let mut seen = OrderedSet::new();
     for (_, group) in map.all_groups() {
         assert!(!group.replicas.is_empty());
         for MapReplica { node, id: replica } in group.peers() {
@@ -355,7 +355,7 @@ fn lost_receivers_hold_nothing_up() {
     for seed in 0..ringfort_testing::repetitions(50) {
         let random = &mut Rng::new(seed);
         let mut map = sample_map();
-        let mut lost = BTreeSet::new();
+        let mut lost = OrderedSet::new();
         for number in 4..4 + random.index(6) {
             let replicas = if random.index(4) == 0 { 1 } else { 3 };
             let change = plan(&map, members(&[1, 2, 3, number]), replicas);

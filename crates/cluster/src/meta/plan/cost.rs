@@ -2,11 +2,11 @@
 //! so keep the two in step.
 
 use super::{ObservedCluster, ObservedGroup, Wanted};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::{Move, NodeId, PartitionId, Placement};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::Moving;
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Fixed time per move on top of the transfer, as measured on loopback. It covers the round trips and ticks of
 /// five steps: adding the learner, promoting it, leaving the joint configuration, reporting, and distributing the new
@@ -102,9 +102,9 @@ pub(super) fn nodes(
     moves: &[Move],
 ) -> Vec<NodePlan> {
     let (before, after) = (loads(observed, now), loads(observed, next));
-    let ids: BTreeSet<&NodeId> = map.nodes.iter().map(|n| &n.id).chain(wanted.nodes.keys()).collect();
+    let ids: OrderedSet<&NodeId> = map.nodes.iter().map(|n| &n.id).chain(wanted.nodes.keys()).collect();
     // Replicas that are added without replacing one join together, so each waits for the others' transfers.
-    let mut only_come: BTreeMap<PartitionId, u64> = BTreeMap::new();
+    let mut only_come: OrderedMap<PartitionId, u64> = OrderedMap::new();
     for m in moves.iter().filter(|m| m.from.is_none()) {
         *only_come.entry(m.partition).or_default() += 1;
     }
@@ -152,8 +152,8 @@ fn seeder<'a>(
     Some(if has_gone { &after.leader } else { leader })
 }
 
-fn loads<'a>(observed: &ObservedCluster, placement: &'a Placement) -> BTreeMap<&'a NodeId, Load> {
-    let mut loads: BTreeMap<&NodeId, Load> = BTreeMap::new();
+fn loads<'a>(observed: &ObservedCluster, placement: &'a Placement) -> OrderedMap<&'a NodeId, Load> {
+    let mut loads: OrderedMap<&NodeId, Load> = OrderedMap::new();
     for (partition, replica_set) in (0..).map(PartitionId).zip(&placement.partitions) {
         let (keys, bytes) = of(observed, partition).map_or((0, 0), |group| (group.keys, group.bytes));
         for id in &replica_set.replicas {

@@ -5,12 +5,12 @@ use crate::config::Place;
 use crate::meta::leaders::Succession;
 use crate::meta::{partitions_named, split};
 use crate::sort;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::LeaderPreference;
 use ringfort_wire::map::split::{FACTOR_MAX, SplitAttempt};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// With fewer partitions per node than this, nodes get noticeably uneven shares.
 const PARTITIONS_PER_NODE: u64 = 8;
@@ -122,7 +122,7 @@ pub fn auto_count(
     wanted: &Wanted,
     preference: &LeaderPreference,
     observed: &ObservedCluster,
-    rooms: &BTreeMap<NodeId, SplitRoom>,
+    rooms: &OrderedMap<NodeId, SplitRoom>,
 ) -> PartitionCount {
     let succession = Succession::new(&preference.name, wanted.replicas, &wanted.specs());
     let (now, enough) = (map.partitions.get(), Demand::of(wanted, &succession, observed).enough().get());
@@ -135,7 +135,7 @@ pub fn auto_count(
 fn slow_nodes<'a>(
     map: &'a ClusterMap,
     observed: &'a ObservedCluster,
-    rooms: &'a BTreeMap<NodeId, SplitRoom>,
+    rooms: &'a OrderedMap<NodeId, SplitRoom>,
 ) -> impl Iterator<Item = (&'a NodeId, &'a SplitRoom)> {
     rooms.iter().filter(|(id, _)| {
         let workers = observed.nodes.get(id).and_then(|node| node.workers).unwrap_or(1);
@@ -159,7 +159,7 @@ pub fn plan_split(
     wanted: &Wanted,
     preference: &LeaderPreference,
     observed: &ObservedCluster,
-    rooms: &BTreeMap<NodeId, SplitRoom>,
+    rooms: &OrderedMap<NodeId, SplitRoom>,
 ) -> Result<Plan, Vec<Refusal>> {
     let (old, new) = (map.partitions.get(), wanted.partitions.get());
     let factor = new / old;
@@ -207,7 +207,7 @@ pub fn plan_split(
 fn check_health(
     map: &ClusterMap,
     observed: &ObservedCluster,
-    rooms: &BTreeMap<NodeId, SplitRoom>,
+    rooms: &OrderedMap<NodeId, SplitRoom>,
 ) -> Result<(), Refusal> {
     let members = || map.nodes.iter().map(|node| &node.id);
     let silent = listed(members().filter(|id| !observed.nodes.get(id).is_some_and(|node| node.is_up)));
@@ -237,7 +237,7 @@ fn check_health(
 fn check_disks(
     map: &ClusterMap,
     observed: &ObservedCluster,
-    rooms: &BTreeMap<NodeId, SplitRoom>,
+    rooms: &OrderedMap<NodeId, SplitRoom>,
 ) -> Result<(), Vec<Refusal>> {
     let full = rooms.iter().filter_map(|(id, room)| {
         let need = snapshot_bytes(map, observed, id);

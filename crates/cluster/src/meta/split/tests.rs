@@ -2,12 +2,12 @@ use super::*;
 use crate::meta::plan::{Wanted, placement_of, plan_change};
 use crate::meta::{MetaMachine, down, successor};
 use crate::samples::{add, observe, sample_map};
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::level;
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::map::succession::{replaces, succeeds};
 use ringfort_wire::map::{DurabilityStep, MapQuarantine};
 use ringfort_wire::{MetaChange, QuarantineReport, Status, following};
-use std::collections::BTreeSet;
 
 fn id(n: usize) -> NodeId {
     NodeId(format!("n{n}"))
@@ -200,16 +200,16 @@ fn children_leave_room_for_further_incarnations() {
 #[test]
 fn the_ring_moves_the_fewest_children_once_all_nodes_have_settled() {
     let mut map = five_nodes_after_a_split();
-    assert_eq!(down::down_change(&map, &BTreeSet::new(), &[]), None);
+    assert_eq!(down::down_change(&map, &OrderedSet::new(), &[]), None);
     assert!(commit(&mut map, &settled(1, 5)));
     let specs = Wanted::of_map(&map).specs();
     let minimum = ringfort_ring::minimum_moves(&placement_of(&map), &specs, map.partitions, 3).unwrap();
-    let (placement, first_id) = (down::down_change(&map, &BTreeSet::new(), &[]).unwrap(), map.next_replica);
+    let (placement, first_id) = (down::down_change(&map, &OrderedSet::new(), &[]).unwrap(), map.next_replica);
     assert!(commit(&mut map, &MetaChange::Down(Box::new(placement))));
     finish_moves(&mut map);
     assert!(minimum > 0);
     assert_eq!(map.next_replica - first_id, minimum as u64);
-    assert_eq!(down::down_change(&map, &BTreeSet::new(), &[]), None);
+    assert_eq!(down::down_change(&map, &OrderedSet::new(), &[]), None);
 }
 
 #[test]

@@ -28,7 +28,8 @@ fn the_successor_of_any_survivors_is_separate() {
 fn any_survivors_restart_every_group_and_get_the_placement_back() {
     let old = five_nodes();
     for chosen in 1..32 {
-        let survivors: BTreeSet<NodeId> = (1..=5).filter(|n| chosen >> (n - 1) & 1 == 1).map(node).collect();
+        let survivors: OrderedSet<NodeId> =
+            (1..=5).filter(|n| chosen >> (n - 1) & 1 == 1).map(node).collect();
         let mut map = ClusterMap::from_json(&first_map(&old, &survivors, 2, 0).unwrap().to_json()).unwrap();
         for partition in 0..map.groups.len() {
             if succession::is_stopped(&map.groups[partition]) {

@@ -18,12 +18,13 @@ use crate::shard::backpressure::may_return_data;
 use crate::shard::machine::PartitionMachine;
 use crate::shard::machine::always_ok::is_always_ok;
 use crate::shard::machine::out_of_memory::{decode_limit, may_amplify};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, Rules};
 use ringfort_store::MemoryLimit;
 use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::request::CommandBody;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// Most bytes of an error or a number. A write that returns no data has at most one such reply for every few bytes of its own.
 const SMALL_REPLY_BYTES: usize = 256;
@@ -38,7 +39,7 @@ pub(super) struct Forecast {
     /// The last limit that was proposed; `None` if the applied one still holds.
     limit: Option<MemoryLimit>,
     /// The unapplied operations of each session, in the order of the log.
-    sessions: BTreeMap<u64, VecDeque<SessionOp>>,
+    sessions: OrderedMap<u64, VecDeque<SessionOp>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -66,13 +67,13 @@ pub(super) struct EntryForecast<'a> {
     /// Estimated growth by all entries in flight, in logical bytes.
     growth: u64,
     /// The sessions that the entry has used so far; `None` for one that may not exist.
-    states: BTreeMap<u64, Option<SessionState>>,
+    states: OrderedMap<u64, Option<SessionState>>,
 }
 
 impl Forecast {
     /// Starts a forecast that has not seen the entries up to `last_index`.
     pub(super) fn after(last_index: u64) -> Self {
-        Self { unsure_until: last_index, amplifying_index: 0, limit: None, sessions: BTreeMap::new() }
+        Self { unsure_until: last_index, amplifying_index: 0, limit: None, sessions: OrderedMap::new() }
     }
 
     /// Starts following the entry at `index`. `machine` has applied the log up to `applied`, and perhaps a part of the
@@ -84,7 +85,7 @@ impl Forecast {
         index: u64,
         growth: u64,
     ) -> EntryForecast<'a> {
-        EntryForecast { forecast: self, machine, applied, index, growth, states: BTreeMap::new() }
+        EntryForecast { forecast: self, machine, applied, index, growth, states: OrderedMap::new() }
     }
 
     pub(super) fn forget_applied(&mut self, applied: u64) {

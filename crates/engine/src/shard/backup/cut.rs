@@ -6,12 +6,12 @@
 //! done only if its home had the decision while another partition still had its hold.
 
 use crate::shard::machine::PartitionMachine;
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::reply::Value;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_wire::distributed::AttemptId;
 use ringfort_wire::feed::History;
 use ringfort_wire::frame::Reader;
-use std::collections::BTreeSet;
 
 /// What a leader reports of its partition, as a linearizable read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub fn is_cut(first: &[Probe], second: &[Probe]) -> bool {
     };
     // Take the decisions from the first round. By the second, a home may have forgotten one whose last `Run` came after
     // that partition's probe.
-    let decided: BTreeSet<_> = first.iter().flat_map(|probe| &probe.decided).collect();
+    let decided: OrderedSet<_> = first.iter().flat_map(|probe| &probe.decided).collect();
     let is_half_done = second.iter().flat_map(|probe| &probe.held).any(|attempt| decided.contains(attempt));
     first.len() == second.len() && first.iter().zip(second).all(has_rested) && !is_half_done
 }

@@ -22,24 +22,24 @@ use super::replay::apply;
 use crate::shard::machine::awaited::AwaitStep;
 use crate::shard::machine::{PartitionMachine, Turns};
 use history::{History, Source, steps_of, writes_in};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId};
 use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, Writes};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The partitions of a stopped node that can be read.
 #[derive(Debug)]
 pub struct StoredPartitions<'a> {
     count: PartitionCount,
     tags: ImpliedTags,
-    replicas: BTreeMap<PartitionId, StoredReplica<'a>>,
+    replicas: OrderedMap<PartitionId, StoredReplica<'a>>,
     history: History,
 }
 
 impl<'a> StoredPartitions<'a> {
     /// Starts without any of a cluster's `count` partitions.
     pub fn new(count: PartitionCount, tags: ImpliedTags) -> Self {
-        Self { count, tags, replicas: BTreeMap::new(), history: History::default() }
+        Self { count, tags, replicas: OrderedMap::new(), history: History::default() }
     }
 
     /// Replays the whole log of a partition's replica, and adds the partition.
@@ -116,7 +116,7 @@ impl<'a> StoredPartitions<'a> {
             apply(&mut machine, &mut turns, index, &entry, |_, _| {})?;
         }
         // Ending an attempt also executes the committed writes that wait for its slots.
-        let attempts: BTreeSet<_> = machine.queues().attempts().map(|(id, _)| id).collect();
+        let attempts: OrderedSet<_> = machine.queues().attempts().map(|(id, _)| id).collect();
         for id in attempts {
             let step = match cut.completed.contains(&(id, partition)) {
                 true => Step::Run { id, writes: Writes::new(&self.writes(id, partition)?) }.encode(),

@@ -10,10 +10,10 @@
 
 use super::PartitionMachine;
 use core::ops::RangeInclusive;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_store::{AwaitedChanges, AwaitedKey, KeyId, ListEnds, Name};
 use ringfort_wire::distributed::HoldName;
 use ringfort_wire::frame::{Reader, WireError};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Most marks of one partition. They take about 30 MiB of memory, and 4 MiB of a snapshot.
 const MARKS_MAX: usize = 1 << 18;
@@ -55,9 +55,9 @@ pub(crate) enum AwaitStep {
 /// The marks and reservations of a partition.
 #[derive(Debug, Default)]
 pub(crate) struct AwaitedKeys {
-    marks: BTreeMap<KeyId, Mark>,
-    reservations: BTreeMap<KeyId, Reservation>,
-    reserved_names: BTreeSet<(HoldName, KeyId)>,
+    marks: OrderedMap<KeyId, Mark>,
+    reservations: OrderedMap<KeyId, Reservation>,
+    reserved_names: OrderedSet<(HoldName, KeyId)>,
 }
 
 impl AwaitedKeys {

@@ -8,12 +8,12 @@
 
 use super::{LossTimes, PartitionMachine, parse};
 use ringfort_cluster::meta::recover::INCARNATION_SHIFT;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_wire::carried::{self, reports};
 use ringfort_wire::distributed::{WriteSource, Writes};
 use ringfort_wire::frame::{Reader, WireError};
 use ringfort_wire::{NEXT_SEQUENCE_NUMBERS, Sequence, SequenceNumber};
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 /// The bits of a number that hold the time. They last until the year 2112, after which numbers rise by 1.
@@ -34,7 +34,7 @@ pub(super) fn time_us(number: u64) -> u64 {
 
 /// The last number of each sequence that has one. Empty below level 9.
 #[derive(Debug, Default)]
-pub(super) struct LastNumbers(BTreeMap<Sequence, u64>);
+pub(super) struct LastNumbers(OrderedMap<Sequence, u64>);
 
 impl LastNumbers {
     /// The part that a child with these slots inherits.

@@ -13,10 +13,11 @@
 mod detached;
 
 use detached::DetachedReplies;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::Rules;
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
 use ringfort_wire::request::{SESSION_WINDOW, SESSIONS_MAX};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// Bound in bytes for a session whose `OpenSession` gives none.
 const SESSION_BYTES: u32 = 2 << 20;
@@ -33,7 +34,7 @@ pub(super) const OK: &[u8] = b"+OK\r\n";
 /// All sessions of a partition.
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
-    by_id: BTreeMap<u64, Session>,
+    by_id: OrderedMap<u64, Session>,
     /// Bytes of the replies that are kept and not dropped.
     held_bytes: usize,
     detached: DetachedReplies,
@@ -406,7 +407,7 @@ impl Sessions {
     }
 
     pub(super) fn decode(r: &mut Reader<'_>, rules: Rules) -> Result<Self, WireError> {
-        let mut by_id = BTreeMap::new();
+        let mut by_id = OrderedMap::new();
         for _ in 0..r.u32()? {
             let (id, last, used_ms) = (r.u64()?, r.u64()?, r.u64()?);
             let (bytes_max, late_until) =

@@ -7,10 +7,10 @@
 //! - A run that was never confirmed stays in `runs`, or has raised the times of its classes in `forgotten`.
 
 use super::sequence_numbers::time_us;
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::frame::{Reader, WireError};
 use ringfort_wire::hub::CHANNEL_CLASSES;
 use ringfort_wire::{Sequence, SequenceNumber};
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 /// Most runs that are kept: a second of the fastest scripts. Beyond that the oldest count as lost.
@@ -20,7 +20,7 @@ const KEPT_US: u64 = 600_000_000;
 
 /// For each class of channels that has lost a run, the log time of the newest one, µs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct LossTimes(BTreeMap<u8, u64>);
+pub(crate) struct LossTimes(OrderedMap<u8, u64>);
 
 impl LossTimes {
     pub(crate) fn is_empty(&self) -> bool {
@@ -54,7 +54,7 @@ struct UnconfirmedRun {
 #[derive(Debug, Default)]
 pub(super) struct UnconfirmedRuns {
     /// By number first, so that the oldest run is at the front.
-    runs: BTreeMap<(u64, Sequence), UnconfirmedRun>,
+    runs: OrderedMap<(u64, Sequence), UnconfirmedRun>,
     forgotten: LossTimes,
 }
 

@@ -8,12 +8,13 @@
 use super::resident::{Governor, Resident, Sample};
 use super::share;
 use crate::shard::INFLIGHT_MAX;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_store::MemoryLimit;
 use ringfort_wire::budget::{self, PartitionSizes};
 use ringfort_wire::{ClusterMap, GroupId};
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -100,7 +101,7 @@ pub(crate) struct Budget {
     node: Arc<NodeMemory>,
     settings: Cell<Settings>,
     /// The budget of every node that has one.
-    budgets: RefCell<BTreeMap<NodeId, u64>>,
+    budgets: RefCell<OrderedMap<NodeId, u64>>,
     /// The growth of the uncommitted entries that have a place in the window.
     uncommitted_bytes: Cell<u64>,
     /// The groups that wait for a place in the window, in the order in which they get one.
@@ -142,7 +143,7 @@ impl Budget {
     pub(in crate::shard) fn set(
         &self,
         limit: MemoryLimit,
-        budgets: BTreeMap<NodeId, u64>,
+        budgets: OrderedMap<NodeId, u64>,
         node: &NodeId,
         workers: u16,
     ) {

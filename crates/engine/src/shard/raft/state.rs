@@ -4,7 +4,7 @@ use super::convert::from_raft;
 use super::{ELECTION_TICKS_MAX, Raft};
 use crate::log::LogEntry;
 use raft::{GetEntriesContext, StateRole};
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 
 /// Progress of one follower as its leader sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,7 +72,7 @@ impl Raft {
     }
 
     /// On a leader, the last index that each replica, itself included, is known to have on disk.
-    pub fn held(&self) -> BTreeMap<u64, u64> {
+    pub fn held(&self) -> OrderedMap<u64, u64> {
         self.engine.prs().iter().map(|(&replica, p)| (replica, p.matched)).collect()
     }
 

@@ -9,9 +9,9 @@
 
 use super::{Reads, WaitingRead};
 use crate::shard::{Context, Origin, Ports};
+use ringfort_ordered::OrderedMap;
 use ringfort_session::hub::HUB_CLIENT;
 use ringfort_wire::request::connection_of;
-use std::collections::BTreeMap;
 
 /// Identifies a client connection, as far as a replica can distinguish them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,7 +39,7 @@ impl Connection {
 ///
 /// It may still list connections whose reads are gone, which only delays a read until the end of the turn.
 #[derive(Debug, Default)]
-pub(super) struct WaitingConnections(BTreeMap<Connection, bool>);
+pub(super) struct WaitingConnections(OrderedMap<Connection, bool>);
 
 impl WaitingConnections {
     pub(super) fn add(&mut self, origin: Origin, holds_later_reads: bool) {

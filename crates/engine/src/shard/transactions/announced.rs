@@ -14,11 +14,11 @@ use crate::shard::reads::{READS_MAX, Reads};
 use crate::shard::scripts::KILLED;
 use crate::shard::{Context, Machine, Origin, Ports};
 use ringfort_cluster::node_report::ProxyScript;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::distributed::{Announcement, AttemptId, ExecutionState, HoldReport};
 use ringfort_wire::request::{SESSION_WINDOW, Status};
 use ringfort_wire::working::Overdue;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Ticks without an announcement after which a transaction is forgotten.
 const SILENCE_TICKS: u64 = 2000 / TICK_MS;
@@ -31,20 +31,20 @@ const SHOWN_MAX: usize = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Announced {
-    running: BTreeMap<AttemptId, Running>,
+    running: OrderedMap<AttemptId, Running>,
     kills: Vec<Kill>,
     exhausted: Exhausted,
     /// Whether the last reports named any slot.
     has_reported_slots: bool,
     /// The link and the id of each waiting request that a report has named.
-    reported: BTreeSet<(u64, u64)>,
+    reported: OrderedSet<(u64, u64)>,
 }
 
 #[derive(Debug)]
 struct Running {
     last: Announcement,
     /// The slots that the transaction held here at that announcement.
-    slots: BTreeSet<u16>,
+    slots: OrderedSet<u16>,
     silent_ticks: u64,
     is_kill_wanted: bool,
 }
@@ -91,7 +91,7 @@ impl Announced {
     }
 
     /// Records that a transaction goes on, and returns the answer for its proxy.
-    fn update(&mut self, last: Announcement, slots: BTreeSet<u16>, now_ms: u64) -> &'static [u8] {
+    fn update(&mut self, last: Announcement, slots: OrderedSet<u16>, now_ms: u64) -> &'static [u8] {
         let is_kill_wanted = self.running.remove(&last.transaction).is_some_and(|run| run.is_kill_wanted);
         let must_stop = self.exhausted.must_stop(&last, &slots, now_ms);
         if self.running.len() < TRANSACTIONS_MAX {
@@ -184,7 +184,7 @@ impl Transactions {
         let ranges = slots.chunk_by(|a, b| b - a <= 1).map(|run| (Slot(run[0]), Slot(run[run.len() - 1])));
         let mut report = HoldReport { partition, ranges: ranges.collect(), waiting: Vec::new() };
 
-        let mut unreported = BTreeMap::<u64, Vec<u64>>::new();
+        let mut unreported = OrderedMap::<u64, Vec<u64>>::new();
         for origin in self.waiting.values().copied().chain(reads.origins()) {
             match origin {
                 Origin::Link { link, id } if reported.contains(&(link, id)) => {

@@ -3,8 +3,9 @@
 //! A client may repeat such a script at once, through any proxy, with another text or other keys. So scripts are recognized by
 //! what they hold, and for a while get only a small part of the time. A change of the limits ends that.
 
+use ringfort_ordered::OrderedSet;
 use ringfort_wire::distributed::Announcement;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// Slots in the whole cluster from which a script is *wide*. All wide scripts count as the same.
 const WIDE_SLOTS: u16 = 128;
@@ -25,21 +26,21 @@ pub(super) struct Exhausted(VecDeque<Failure>);
 struct Failure {
     script: Announcement,
     /// The slots that it held in this partition.
-    slots: BTreeSet<u16>,
+    slots: OrderedSet<u16>,
     at_ms: u64,
     period_ms: u64,
 }
 
 impl Exhausted {
     /// Whether a script that holds `slots` of this partition has used up its time.
-    pub(super) fn must_stop(&self, script: &Announcement, slots: &BTreeSet<u16>, now_ms: u64) -> bool {
+    pub(super) fn must_stop(&self, script: &Announcement, slots: &OrderedSet<u16>, now_ms: u64) -> bool {
         let mut recent = self.0.iter().filter(|failure| now_ms < failure.at_ms + failure.period_ms);
         script.age_ms >= script.time_limit_ms / TIME_DIVISOR
             && recent.any(|failure| failure.is_like(script, slots))
     }
 
     /// Records that a script has met a limit.
-    pub(super) fn insert(&mut self, script: Announcement, slots: BTreeSet<u16>, now_ms: u64) {
+    pub(super) fn insert(&mut self, script: Announcement, slots: OrderedSet<u16>, now_ms: u64) {
         if script.kind.is_none() || script.age_ms < LONG_MS.min(script.time_limit_ms) {
             return;
         }
@@ -57,7 +58,7 @@ impl Exhausted {
 }
 
 impl Failure {
-    fn is_like(&self, script: &Announcement, slots: &BTreeSet<u16>) -> bool {
+    fn is_like(&self, script: &Announcement, slots: &OrderedSet<u16>) -> bool {
         let has_same_limits =
             script.time_limit_ms == self.script.time_limit_ms && script.units == self.script.units;
         let is_wide = script.slots >= WIDE_SLOTS;
@@ -93,7 +94,8 @@ mod tests {
 
     #[test]
     fn scripts_are_recognized_by_their_slots_for_growing_periods() {
-        let (mut exhausted, own, other) = (Exhausted::default(), BTreeSet::from([1]), BTreeSet::from([2]));
+        let (mut exhausted, own, other) =
+            (Exhausted::default(), OrderedSet::from([1]), OrderedSet::from([2]));
         exhausted.insert(script(2, 30_000), own.clone(), 0);
         assert!(exhausted.must_stop(&script(3, 500), &own, 1));
         exhausted.insert(script(16_384, 30_000), own.clone(), 0);

@@ -11,10 +11,10 @@ use super::Transactions;
 use crate::clock::Now;
 use crate::shard::handover::Leadership;
 use crate::shard::{Context, Machine};
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::PartitionId;
 use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, StepAnswer};
 use ringfort_wire::entry::OpKind;
-use std::collections::BTreeMap;
 
 /// Time without a sign of life after which a finisher acts, ms. A proxy sends one four times as often.
 const SILENCE_MS: u64 = 1000;
@@ -44,8 +44,8 @@ pub(super) struct Finisher {
     /// Time that this replica has counted, ms. It stands still while the process does, when no sign of life could arrive.
     now_ms: u64,
     /// The attempts that have holds here.
-    holders: BTreeMap<AttemptId, Retry>,
-    decisions: BTreeMap<AttemptId, Delivery>,
+    holders: OrderedMap<AttemptId, Retry>,
+    decisions: OrderedMap<AttemptId, Delivery>,
 }
 
 /// When a step is sent next.
@@ -73,7 +73,7 @@ impl Retry {
 struct Delivery {
     since_ms: u64,
     /// The partitions that are not known to have run their writes; `None` until the decision is old enough to deliver.
-    missing: Option<BTreeMap<PartitionId, Retry>>,
+    missing: Option<OrderedMap<PartitionId, Retry>>,
 }
 
 impl Transactions {

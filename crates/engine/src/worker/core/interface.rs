@@ -11,13 +11,13 @@ use crate::log::{LogError, SyncJob};
 use crate::shard::{Group, Origin, Submission};
 use crate::worker::{Shared, WorkerMessage};
 use ringfort_disk::Disk;
+use ringfort_ordered::OrderedSet;
 use ringfort_ring::NodeId;
 use ringfort_session::link::LinkId;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::frame::WireError;
 use ringfort_wire::settings::SettingsReport;
 use ringfort_wire::{GroupId, MetaAnswer, MetaChange};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Core {
@@ -205,7 +205,7 @@ impl Core {
 
     /// The workers to which the hub needs a link on the request channel. An open link stays open even when it is no
     /// longer needed.
-    pub fn wanted_hub_links(&self) -> BTreeSet<(NodeId, u16)> {
+    pub fn wanted_hub_links(&self) -> OrderedSet<(NodeId, u16)> {
         self.hubs.wanted_hub_links(&self.cx)
     }
 

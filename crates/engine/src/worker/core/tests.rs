@@ -27,13 +27,13 @@ use crate::log::{LastStop, Log, LogOptions};
 use crate::shard::limits::Limits;
 use crate::shard::{Group, Origin, Submission};
 use ringfort_disk::Disk;
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::level::{self, OLDEST_SERVED};
 use ringfort_samples::sample_map;
 use ringfort_testing::MemDisk;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::{FrameKind, GroupId, MetaAnswer, MetaChange, frame, settings};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A clock that stands still.
@@ -140,7 +140,7 @@ fn an_answer_that_waits_for_a_sync_is_sent_though_nothing_is_written_after_it() 
         deliver(&mut n2, &mut n1);
         held.extend(n2.take_jobs());
         let pending = n2.storage.pending_groups();
-        has_more = BTreeSet::from_iter(&pending).len() < pending.len();
+        has_more = OrderedSet::from_iter(&pending).len() < pending.len();
         assert!(n1.cx.time.ticks() < 1000, "n1 asks for votes until it has them");
     }
     while !held.is_empty() {

@@ -25,11 +25,12 @@ use crate::worker::ports::PortTable;
 use ack_waiters::AckWaiters;
 use condition::WaitCondition;
 use marks::{Demand, Marks};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_store::{Change, Event, EventClass, KeyId, ListEnds, Name, Store};
 use ringfort_wire::WireError;
 use ringfort_wire::hub::{HubEvent, HubRequest, WAIT_ENTRIES_BYTES_MAX, WAIT_ENTRY_BYTES};
 use ringfort_wire::request::DATABASES;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::mem::{replace, take};
 use std::rc::Rc;
 use wait_queue::{QueuePosition, WaitQueue};
@@ -110,12 +111,12 @@ struct BlockedKey {
 
 #[derive(Debug, Default)]
 struct KeyIndex {
-    by_database: [BTreeMap<Rc<[u8]>, BlockedKey>; DATABASES as usize],
+    by_database: [OrderedMap<Rc<[u8]>, BlockedKey>; DATABASES as usize],
     /// Keys whose queues must be checked, in the order in which they changed.
     ready: Vec<(u8, Rc<[u8]>)>,
     /// Keys whose queues the next poll must check. Each check adds its key again, while that has a polled queue or
     /// its mark depends on the time.
-    polled: BTreeSet<(u8, Rc<[u8]>)>,
+    polled: OrderedSet<(u8, Rc<[u8]>)>,
 }
 
 impl KeyIndex {
@@ -171,14 +172,14 @@ impl KeyIndex {
 #[derive(Debug, Default)]
 pub(super) struct BlockedKeys {
     partition: u16,
-    entries: BTreeMap<WaitId, WaitEntry>,
+    entries: OrderedMap<WaitId, WaitEntry>,
     /// Total size of each hub's wait entries, by hub key.
-    bytes: BTreeMap<u64, usize>,
+    bytes: OrderedMap<u64, usize>,
     /// Number of wait entries that need the [`ENDING`] events.
     removal_waiters: usize,
-    arrived: BTreeSet<WaitId>,
+    arrived: OrderedSet<WaitId>,
     /// Entries that wait for leadership to be confirmed, ordered by ReadIndex round.
-    unconfirmed: BTreeSet<(u64, WaitId)>,
+    unconfirmed: OrderedSet<(u64, WaitId)>,
     keys: KeyIndex,
     ack_waiters: AckWaiters,
     /// The entries of WAITAOF. The disk counts as their only follower, and the log's writes as its indexes.
@@ -434,9 +435,9 @@ impl BlockedKeys {
 /// The blocked clients of all partitions that one worker leads.
 #[derive(Debug, Default)]
 pub(super) struct Blocking {
-    by_partition: BTreeMap<u16, BlockedKeys>,
+    by_partition: OrderedMap<u16, BlockedKeys>,
     /// Partitions that the next turn must serve.
-    due: BTreeSet<u16>,
+    due: OrderedSet<u16>,
     next_poll_us: u64,
 }
 
@@ -572,7 +573,7 @@ impl HubService {
     }
 
     /// Takes the partitions for which [`Self::serve_blocked_clients`] must be called.
-    pub(in crate::worker) fn take_due_partitions(&mut self, now: Now) -> BTreeSet<u16> {
+    pub(in crate::worker) fn take_due_partitions(&mut self, now: Now) -> OrderedSet<u16> {
         self.blocking.poll(now.boot_us);
         take(&mut self.blocking.due)
     }

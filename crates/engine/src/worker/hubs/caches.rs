@@ -7,11 +7,11 @@ use super::HubService;
 use crate::shard::Origin;
 use crate::shard::limits::Limits;
 use crate::worker::ports::PortTable;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_store::{Change, Event};
 use ringfort_wire::hub::{HubEvent, HubRequest, Topic, key_hash};
 use ringfort_wire::leads::LeaderTerm;
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 /// A tracked key: its partition, its hash, and the key of the hub that caches it.
@@ -27,10 +27,10 @@ struct Probe {
 
 #[derive(Debug, Default)]
 pub(super) struct Caches {
-    tracked: BTreeSet<Tracked>,
+    tracked: OrderedSet<Tracked>,
     tracked_max: usize,
     /// Unanswered probes, by partition and hub key.
-    probes: BTreeMap<(u16, u64), Probe>,
+    probes: OrderedMap<(u16, u64), Probe>,
 }
 
 fn all_of(partition: u16) -> RangeInclusive<Tracked> {

@@ -7,11 +7,11 @@
 use super::HubService;
 use super::topics::Subscription;
 use crate::worker::ports::PortTable;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::level;
 use ringfort_store::{Change, Event, EventClass, MODULE_CLASS};
 use ringfort_wire::hub::{HubEvent, Topic};
 use ringfort_wire::settings::EventLetters;
-use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 
 /// Most events that one change can produce: `new` and the change's own event, each on two channels.
@@ -25,7 +25,7 @@ pub(super) struct KeyspaceEvents {
     /// Bit set of the event classes that the setting needs.
     classes: u16,
     /// By hub key, the ids of the subscriptions that may receive keyspace events.
-    listeners: BTreeMap<u64, BTreeSet<u64>>,
+    listeners: OrderedMap<u64, OrderedSet<u64>>,
     has_unsent: bool,
     channel: Vec<u8>,
     found: Vec<Subscription>,

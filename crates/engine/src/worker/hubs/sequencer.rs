@@ -3,8 +3,8 @@
 //! Only the lowest waiting run of a sequence is told, so a number that never comes does not disturb the order of later ones.
 //! A mistake here cannot reorder messages, because the subscribers' hubs compare the sequence numbers themselves.
 
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::{Sequence, SequenceNumber};
-use std::collections::BTreeMap;
 
 /// How long a run waits for an earlier one that no hub has announced, µs.
 const MISSING_US: u64 = 500_000;
@@ -38,8 +38,8 @@ pub(super) struct Ready {
 #[derive(Debug, Default)]
 pub(super) struct Sequencer {
     /// The highest number of a run whose last message is delivered.
-    delivered: BTreeMap<Sequence, u64>,
-    waiters: BTreeMap<(Sequence, u64), Waiter>,
+    delivered: OrderedMap<Sequence, u64>,
+    waiters: OrderedMap<(Sequence, u64), Waiter>,
     ready: Vec<Ready>,
     /// The time that counts towards the limits, µs.
     clock_us: u64,

@@ -2,13 +2,13 @@
 
 use super::{HubRoute, HubService, only_partition_of};
 use crate::worker::ports::PortTable;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::Glob;
 use ringfort_ring::slot_of;
 use ringfort_wire::WireError;
 use ringfort_wire::frame::put_bytes;
 use ringfort_wire::hub::{NAME_BYTES_MAX, NAMES_BYTES_MAX, SUBSCRIPTIONS_MAX, Topic};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::rc::Rc;
 
@@ -33,7 +33,7 @@ impl TopicEntry {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Topics([BTreeMap<Rc<[u8]>, TopicEntry>; Topic::ALL.len()]);
+pub(super) struct Topics([OrderedMap<Rc<[u8]>, TopicEntry>; Topic::ALL.len()]);
 
 impl Topics {
     pub(super) fn remove(&mut self, topic: Topic, name: &[u8], subscription: Subscription) {

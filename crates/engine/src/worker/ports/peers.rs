@@ -1,9 +1,9 @@
 //! The frames that a worker has yet to send to other nodes.
 
 use super::{LINK_BYTES_KEPT, worker_of};
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_wire::{FrameKind, GroupId, frame};
-use std::collections::BTreeMap;
 
 /// Most bytes of Raft messages buffered for a peer that is not reading. Further ones are dropped, and Raft resends
 /// them.
@@ -13,12 +13,12 @@ pub(crate) const PEER_BYTES_MAX: usize = 64 << 20;
 #[derive(Debug)]
 pub(in crate::worker) struct Peers {
     worker: u16,
-    nodes: BTreeMap<NodeId, Peer>,
+    nodes: OrderedMap<NodeId, Peer>,
 }
 
 impl Peers {
     pub(super) fn new(worker: u16) -> Self {
-        Self { worker, nodes: BTreeMap::new() }
+        Self { worker, nodes: OrderedMap::new() }
     }
 
     #[inline]

@@ -17,10 +17,11 @@
 
 use crate::shard::limits::Limits;
 use crate::worker::ports::PortTable;
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::GroupId;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::request::CREDIT_BYTES;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// Writes wait at this multiple of `reply_room_bytes`, 128 MiB by default: half of what pauses a partition.
 const ADMITTED_ROOMS: usize = 16;
@@ -62,7 +63,7 @@ struct Reservation {
 pub(in crate::worker) struct WriteAdmission {
     delayed: VecDeque<(GroupId, Vec<DelayedWrite>)>,
     delayed_bytes: usize,
-    reservations: BTreeMap<GroupId, Reservation>,
+    reservations: OrderedMap<GroupId, Reservation>,
     /// A decaying maximum of the sizes of replies to writes; `None` on a new link.
     recent_bytes: Option<usize>,
     /// The largest reply since `recent_bytes` last decayed. It does not decay below that.

@@ -4,16 +4,16 @@
 //! and group wait for it. Ids do not show which read is later, so a read is recorded here only if no earlier one still
 //! waits for its execution. If an earlier one has to be repeated, `cancel_delay` removes the later one.
 
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::GroupId;
 use ringfort_wire::request::{CONNECTION_SHIFT, connection_of};
-use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
 /// The reads of one link that are parked, take long or have a large reply. Each stays here until its reply has left.
 #[derive(Debug, Default)]
 pub(super) struct DelayedReads {
     /// The group of each delayed read, by request id. The ids of one connection are adjacent.
-    groups: BTreeMap<u64, GroupId>,
+    groups: OrderedMap<u64, GroupId>,
     /// Groups of the reads that were removed, until the worker has checked them for waiting reads.
     released: Vec<GroupId>,
 }

@@ -6,20 +6,20 @@
 //! A round serves one read of each connection and group, so no connection can starve another.
 
 use super::ParkedRead;
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::GroupId;
 use ringfort_wire::request::{CONNECTION_SHIFT, CREDIT_REQUESTS};
-use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
 /// Parked reads of one link.
 #[derive(Debug, Default)]
 pub(super) struct ParkedReads {
     /// The reads of this round, by connection and order of arrival. Empty only if `next` is too.
-    current: BTreeMap<(u64, u64), ParkedRead>,
-    next: BTreeMap<(u64, u64), ParkedRead>,
+    current: OrderedMap<(u64, u64), ParkedRead>,
+    next: OrderedMap<(u64, u64), ParkedRead>,
     arrivals: u64,
     /// The id of the read that this round has served, by connection and group.
-    served: BTreeMap<(u64, GroupId), u64>,
+    served: OrderedMap<(u64, GroupId), u64>,
 }
 
 impl ParkedReads {

@@ -7,10 +7,10 @@ use crate::worker::status::{DatabaseSizes, WorkerStatus};
 use crate::worker::worker_of;
 use parking_lot::Mutex;
 use ringfort_cluster::node_report::{ProxyScript, StuckSlots};
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::GroupId;
 use ringfort_wire::counters::{Counters, DatabaseCounters, Table as _};
 use ringfort_wire::leads::LeaderTerm;
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 /// The last publications of one worker. Only that worker writes them.
@@ -38,9 +38,9 @@ pub struct ReplicaStatuses {
     /// The Raft state and the size of each replica.
     pub groups: Vec<GroupStatus>,
     /// The sizes of each partition's databases.
-    pub databases: BTreeMap<GroupId, DatabaseSizes>,
+    pub databases: OrderedMap<GroupId, DatabaseSizes>,
     /// The scripts that each partition keeps and runs.
-    pub scripts: BTreeMap<GroupId, ScriptStatus>,
+    pub scripts: OrderedMap<GroupId, ScriptStatus>,
     /// The stuck slots of the partitions that the worker leads.
     pub stuck_slots: Vec<StuckSlots>,
     /// The long scripts in proxies whose homes the worker leads.
@@ -105,8 +105,8 @@ impl Shared {
     }
 
     /// The counters of each database that has keys in the partitions which this node leads.
-    pub fn led_databases(&self) -> BTreeMap<u8, DatabaseCounters> {
-        let mut sums = BTreeMap::<u8, DatabaseCounters>::new();
+    pub fn led_databases(&self) -> OrderedMap<u8, DatabaseCounters> {
+        let mut sums = OrderedMap::<u8, DatabaseCounters>::new();
         for replicas in self.published.iter().map(|it| it.replicas.lock()) {
             let led = replicas.groups.iter().filter(|status| status.is_leader);
             for sizes in led.filter_map(|status| replicas.databases.get(&status.id)) {

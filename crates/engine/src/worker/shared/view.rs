@@ -131,7 +131,7 @@ impl Host for View {
         Some(&self.shared.node)
     }
 
-    fn failed_nodes(&self) -> std::collections::BTreeSet<NodeId> {
+    fn failed_nodes(&self) -> ringfort_ordered::OrderedSet<NodeId> {
         // Only the links to a node that has never joined tell that it does not run.
         &self.shared.unreached.all() | &self.shared.absent_peers.lock()
     }
@@ -182,7 +182,7 @@ impl Host for View {
         self.map.as_ref().map_or_else(Vec::new, |map| self.shared.leaders.sizes(map.splits()))
     }
 
-    fn databases(&self) -> std::collections::BTreeMap<u8, DatabaseCounters> {
+    fn databases(&self) -> ringfort_ordered::OrderedMap<u8, DatabaseCounters> {
         self.shared.led_databases()
     }
 

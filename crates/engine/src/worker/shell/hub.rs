@@ -3,10 +3,10 @@
 use super::{LARGE_READ_BYTES, READ_BYTES, Shell};
 use crate::clock::Clock as _;
 use ringfort_net::link::{Link, LinkHandler, OutgoingLink};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use ringfort_session::link::LinkId;
 use ringfort_wire::hello::{Channel, HelloAck};
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
 use tokio::task::spawn_local;
@@ -17,8 +17,8 @@ const KEPT_BYTES: usize = 2 * READ_BYTES;
 #[derive(Debug, Default)]
 pub(super) struct HubLinks {
     /// The remote workers for which a task maintains a link.
-    kept: BTreeSet<(NodeId, u16)>,
-    up: BTreeMap<LinkId, Rc<OutgoingLink>>,
+    kept: OrderedSet<(NodeId, u16)>,
+    up: OrderedMap<LinkId, Rc<OutgoingLink>>,
 }
 
 impl Shell {

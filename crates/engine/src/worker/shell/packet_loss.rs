@@ -2,7 +2,7 @@
 
 use super::Shell;
 use ringfort_net::SentSegments;
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 
 /// Time between two samples, each of which takes a system call for every link.
 pub(super) const SAMPLE_US: u64 = 500_000;
@@ -19,7 +19,7 @@ impl Shell {
     #[cold]
     pub(super) fn sample_packet_loss(&self) {
         let (links, bulk_links) = (self.peers.borrow(), self.bulk_peers.borrow());
-        let mut peers: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        let mut peers: OrderedMap<_, Vec<_>> = OrderedMap::new();
         for ((node, _), link) in links.iter().chain(bulk_links.iter()) {
             if let Some(segments) = link.take_sent_segments() {
                 peers.entry(node).or_default().push(segments);

@@ -6,10 +6,10 @@
 
 use super::Shell;
 use crate::clock::Clock as _;
+use ringfort_ordered::OrderedMap;
 use ringfort_proxy::server::{NewWorker, ProxyWorker};
 use ringfort_resp::level;
 use ringfort_session::link::LinkId;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -41,7 +41,7 @@ pub(super) struct HostedProxy {
     /// For each worker of this node, the bytes from it that do not form a whole frame yet.
     input: Vec<Vec<u8>>,
     /// The id in this worker's core of the link from each worker's proxy.
-    served: BTreeMap<u16, u64>,
+    served: OrderedMap<u16, u64>,
 }
 
 impl Shell {

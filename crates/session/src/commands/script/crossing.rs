@@ -15,10 +15,10 @@ use crate::script_cache::ScriptUse;
 use crate::session::Due;
 use crate::{Args, Host, Mode, Session, Ticket};
 use ringfort_lua::Sha;
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_ring::{ImpliedTags, unsharded_slot};
 use ringfort_wire::script::CROSSES_SLOTS;
-use std::collections::BTreeSet;
 
 const OVERTAKEN: &str = "TRYAGAIN The script needs more than its slot, but later commands of the pipeline were already sent. \
     Nothing was changed; send it again, and later commands will wait for it";
@@ -26,7 +26,7 @@ const OVERTAKEN: &str = "TRYAGAIN The script needs more than its slot, but later
 /// A session's commands that have crossed slots and are not answered yet.
 #[derive(Debug, Default)]
 pub(crate) struct CrossSlotScripts {
-    tickets: BTreeSet<Ticket>,
+    tickets: OrderedSet<Ticket>,
     /// The one that the host has again.
     sent: Option<Ticket>,
 }

@@ -5,7 +5,7 @@
 
 use crate::hub::{Hub, HubClients};
 use core::mem::take;
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 
 /// Fewest subscribers for which the messages of a channel or pattern may be delayed.
 const MEMBERS_MIN: usize = 8;
@@ -19,7 +19,7 @@ const PAUSE_MAX_US: u64 = 2_000;
 pub(in crate::hub) struct Bursts {
     /// By subscribed name's id, the number of messages in its subscribers' outputs that the host has not been notified
     /// of.
-    held: BTreeMap<u64, usize>,
+    held: OrderedMap<u64, usize>,
     paused_until_us: u64,
 }
 

@@ -3,10 +3,10 @@
 
 use crate::hub::{Hub, HubClients};
 use core::mem::take;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::Slot;
 use ringfort_wire::SequenceNumber;
 use ringfort_wire::hub::{Numbers, Topic, channel_class};
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// How much too high the age of a lost run may be, because two leaders' clocks differ, µs. It is well below the age at which a
@@ -34,7 +34,7 @@ impl Hub {
 
     /// Sends each partition one write with the sequence numbers since the last sweep.
     pub(in crate::hub) fn send_confirmations(&mut self) {
-        let mut by_partition = BTreeMap::<u16, (Slot, Vec<u8>)>::new();
+        let mut by_partition = OrderedMap::<u16, (Slot, Vec<u8>)>::new();
         for sequence_numbers in take(&mut self.confirmations.unsent) {
             for sequence_number in SequenceNumber::decode_all(&sequence_numbers) {
                 let slot = sequence_number.sequence.slot();
@@ -67,7 +67,7 @@ impl Hub {
         let names = self.subscribed_names.by_id.values();
         let affected =
             names.filter(|subscribed| has_missed(subscribed.topic, &subscribed.name, subscribed.since_us));
-        let affected: BTreeSet<_> = affected.flat_map(|subscribed| &subscribed.members).copied().collect();
+        let affected: OrderedSet<_> = affected.flat_map(|subscribed| &subscribed.members).copied().collect();
         if !affected.is_empty() {
             self.disconnect(partition, affected, clients);
         }

@@ -5,9 +5,9 @@ use crate::hub::split::Factor;
 use crate::hub::{Hub, HubClients, SWEEP_US};
 use bytes::Bytes;
 use core::mem::take;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_wire::hub::{Numbers, Topic};
-use std::collections::BTreeMap;
 
 /// Size from which subscribers share one buffer instead of each getting a copy, bytes.
 const SHARED_BYTES: usize = 16 << 10;
@@ -17,7 +17,7 @@ const SEEN_SWEEPS: u64 = 120_000_000 / SWEEP_US;
 #[derive(Debug, Default)]
 pub(in crate::hub) struct Deliveries {
     /// By partition and publisher: the highest message number, and the sweep in which the publisher was last seen.
-    seen: BTreeMap<(u16, u64), (u64, u64)>,
+    seen: OrderedMap<(u16, u64), (u64, u64)>,
     sweeps: u64,
     /// The message in RESP2 and in RESP3.
     encoded: [Vec<u8>; 2],

@@ -4,13 +4,13 @@
 //! subscribers' hub outlives both, so the order rests on this check alone.
 
 use crate::hub::{Hub, HubClients};
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::hub::Numbers;
 use ringfort_wire::{Sequence, SequenceNumber};
-use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
 pub(in crate::hub) struct ReceivedSequenceNumbers {
-    highest: BTreeMap<Sequence, u64>,
+    highest: OrderedMap<Sequence, u64>,
     /// The publisher and the number of the last sequenced message.
     last: (u64, u64),
     is_last_late: bool,

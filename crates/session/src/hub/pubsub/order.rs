@@ -10,9 +10,9 @@ use super::publications::Publication;
 use crate::commands::pubsub::{Message, Sequenced};
 use crate::hub::{Hub, HubClients};
 use core::mem::take;
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::hub::HubRequest;
 use ringfort_wire::{Sequence, SequenceNumber};
-use std::collections::BTreeMap;
 
 /// A client, and the position of its message among all that have waited.
 type Place = (u64, u64);
@@ -32,17 +32,17 @@ struct Awaited {
 
 #[derive(Debug, Default)]
 pub(in crate::hub) struct CommitOrder {
-    waiting: BTreeMap<Place, Waiting>,
+    waiting: OrderedMap<Place, Waiting>,
     last_position: u64,
     /// The sequence numbers whose previous run is not ahead yet, by sequence and number.
-    awaited: BTreeMap<(Sequence, u64), Awaited>,
+    awaited: OrderedMap<(Sequence, u64), Awaited>,
     /// The clients whose first message may be free to leave.
     woken: Vec<u64>,
     /// The waiting messages of which the leader has not been told.
     unannounced: Vec<Place>,
     /// The highest number of a run whose last message has left, and of one whose last message a leader has acknowledged.
-    released: BTreeMap<Sequence, u64>,
-    acknowledged: BTreeMap<Sequence, u64>,
+    released: OrderedMap<Sequence, u64>,
+    acknowledged: OrderedMap<Sequence, u64>,
 }
 
 /// The encoded sequence numbers of a message, if it has the wanted place in its run.
@@ -54,7 +54,7 @@ fn sequence_numbers_if(message: &Message, is_wanted: fn(&Sequenced) -> bool) -> 
         .map_or(&[], |sequenced| &sequenced.sequence_numbers)
 }
 
-fn raise(numbers: &mut BTreeMap<Sequence, u64>, sequence_number: SequenceNumber) {
+fn raise(numbers: &mut OrderedMap<Sequence, u64>, sequence_number: SequenceNumber) {
     let number = numbers.entry(sequence_number.sequence).or_default();
     *number = sequence_number.number.max(*number);
 }

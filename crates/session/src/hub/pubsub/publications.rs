@@ -9,10 +9,11 @@ use crate::hub::{Caller, Hub, HubClients};
 use crate::link::Failure;
 use crate::session::audit::{flush_event, record_unknown};
 use crate::slab::Slab;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{ErrorClass, Protocol, ReplyWriter};
 use ringfort_wire::carried::{self, reports};
 use ringfort_wire::hub::{HubRequest, Topic};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Bytes in flight to one partition at which no more publications are sent.
@@ -65,7 +66,7 @@ struct Outbox {
 
 #[derive(Debug, Default)]
 pub(in crate::hub) struct Publications {
-    outboxes: BTreeMap<u16, Outbox>,
+    outboxes: OrderedMap<u16, Outbox>,
     script_replies: Slab<ScriptReply>,
     last_number: u64,
     queued_bytes: usize,

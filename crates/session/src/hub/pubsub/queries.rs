@@ -9,10 +9,10 @@
 use crate::commands::pubsub::Query;
 use crate::hub::{Caller, Hub, HubClients};
 use crate::link::{Failure, LinkId};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::{Glob, Protocol, ReplyWriter, error_reply};
 use ringfort_wire::frame::Reader;
 use ringfort_wire::hub::{HubRequest, NAMES_BYTES_MAX, RECEIVERS, Topic};
-use std::collections::{BTreeMap, BTreeSet};
 
 const TOO_MANY: &str = "ERR too many channels match; use a narrower pattern";
 
@@ -38,7 +38,7 @@ struct PendingQuery {
     port: Port,
     query: Query,
     /// The partitions whose leaders were asked.
-    partitions: BTreeSet<u16>,
+    partitions: OrderedSet<u16>,
     deadline_us: u64,
 }
 
@@ -46,7 +46,7 @@ struct PendingQuery {
 struct Answers {
     missing: usize,
     counts: Vec<u64>,
-    names: BTreeSet<Vec<u8>>,
+    names: OrderedSet<Vec<u8>>,
     bytes: usize,
     is_cut_short: bool,
 }
@@ -54,7 +54,7 @@ struct Answers {
 #[derive(Debug, Default)]
 pub(in crate::hub) struct Queries {
     unsent: Vec<PendingQuery>,
-    asked: BTreeMap<u64, (PendingQuery, Answers)>,
+    asked: OrderedMap<u64, (PendingQuery, Answers)>,
     last_number: u64,
 }
 
@@ -83,13 +83,13 @@ impl Hub {
     }
 
     fn add_query(&mut self, asker: Asker, port: Port, query: Query) {
-        let (partitions, deadline_us) = (BTreeSet::new(), self.now_us + self.deadline_us);
+        let (partitions, deadline_us) = (OrderedSet::new(), self.now_us + self.deadline_us);
         self.queries.unsent.push(PendingQuery { asker, port, query, partitions, deadline_us });
         (self.has_channels, self.has_changes) = (true, true);
     }
 
     /// The partitions whose leaders answer a query.
-    fn partitions_for(&self, query: &Query) -> BTreeSet<u16> {
+    fn partitions_for(&self, query: &Query) -> OrderedSet<u16> {
         match query {
             Query::Subscribers(topic, names) => {
                 names.iter().map(|name| self.partition_of_channel(*topic, name)).collect()
@@ -150,7 +150,7 @@ impl Hub {
         self.queries.last_number += 1;
         let (question, port) = (self.queries.last_number, asked.port);
         let mut answers = self.own_answers(&asked);
-        let links: BTreeSet<_> =
+        let links: OrderedSet<_> =
             asked.partitions.iter().filter_map(|p| self.leader_behind(port, *p)).collect();
         let to_all = |request| links.iter().map(|link| (*link, request)).collect();
         let requests: Vec<(LinkId, HubRequest<'_>)> = match &asked.query {

@@ -4,8 +4,8 @@ use crate::hub::Hub;
 use crate::hub::split::Factor;
 use crate::slab::Slab;
 use core::ops::RangeInclusive;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_wire::hub::{HubRequest, NAMES_BYTES_MAX, Numbers, SUBSCRIPTIONS_MAX, Topic};
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Stands in for the partition of a name for which any partition may send messages, such as keyspace events.
@@ -36,7 +36,7 @@ pub(in crate::hub) struct SubscribedName {
     /// Whether the name is meant for keyspace events, and no PUBLISH has reached it so far.
     pub(in crate::hub) has_only_events: bool,
     /// The clients whose subscription is confirmed.
-    pub(in crate::hub) members: BTreeSet<u64>,
+    pub(in crate::hub) members: OrderedSet<u64>,
     /// Number of subscribers, including those that still wait for their confirmation.
     subscribers: u32,
 }
@@ -59,9 +59,9 @@ impl SubscribedName {
 #[derive(Debug, Default)]
 pub(in crate::hub) struct SubscribedNames {
     pub(in crate::hub) by_id: Slab<SubscribedName>,
-    by_name: [BTreeMap<Arc<[u8]>, u64>; Topic::ALL.len()],
-    by_partition: BTreeSet<(u16, u64)>,
-    by_client: BTreeMap<u64, [BTreeSet<u64>; Topic::ALL.len()]>,
+    by_name: [OrderedMap<Arc<[u8]>, u64>; Topic::ALL.len()],
+    by_partition: OrderedSet<(u16, u64)>,
+    by_client: OrderedMap<u64, [OrderedSet<u64>; Topic::ALL.len()]>,
     subscriptions: usize,
     name_bytes: usize,
 }
@@ -153,7 +153,7 @@ impl Hub {
             serial,
             since_us: self.now_us,
             has_only_events,
-            members: BTreeSet::new(),
+            members: OrderedSet::new(),
             subscribers: 0,
         };
         let id = subscribed_names.by_id.insert(subscribed);

@@ -8,10 +8,10 @@ use crate::commands::pubsub::SUBSCRIBE_WAIT_US;
 use crate::hub::split::Factor;
 use crate::hub::{Caller, Hub, HubClients};
 use crate::link::LANE_SILENCE_US;
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::ReplyWriter;
 use ringfort_wire::acl::{Denial, Reason};
 use ringfort_wire::hub::Topic;
-use std::collections::BTreeSet;
 
 pub(in crate::hub) const TOO_MANY: &str =
     "TRYAGAIN This process has too many subscriptions; end some, or use another proxy";
@@ -22,7 +22,7 @@ pub(in crate::hub) struct Change {
     caller: Caller,
     /// Ids of the names that the client subscribes to. Empty when it unsubscribes.
     joined: Vec<u64>,
-    places: BTreeSet<u16>,
+    places: OrderedSet<u16>,
     serial: u64,
     deadline_us: u64,
     reply: Vec<u8>,
@@ -38,7 +38,14 @@ impl Hub {
     fn change(&mut self, caller: Caller, patience_us: u64) -> Change {
         self.has_changes = true;
         let (serial, deadline_us) = (self.links.serial(), self.now_us + patience_us);
-        Change { caller, joined: Vec::new(), places: BTreeSet::new(), serial, deadline_us, reply: Vec::new() }
+        Change {
+            caller,
+            joined: Vec::new(),
+            places: OrderedSet::new(),
+            serial,
+            deadline_us,
+            reply: Vec::new(),
+        }
     }
 
     pub(in crate::hub) fn subscribe(
@@ -182,7 +189,7 @@ impl Hub {
     ) {
         let subscribed_names =
             self.subscribed_names.concerned(partition).filter(|subscribed| has_missed(subscribed));
-        let affected: BTreeSet<u64> =
+        let affected: OrderedSet<u64> =
             subscribed_names.flat_map(|subscribed| &subscribed.members).copied().collect();
         self.disconnect(partition, affected, clients);
     }
@@ -191,7 +198,7 @@ impl Hub {
     pub(super) fn disconnect(
         &mut self,
         partition: u16,
-        affected: BTreeSet<u64>,
+        affected: OrderedSet<u64>,
         clients: &mut impl HubClients,
     ) {
         self.unconfirmed.forget(partition);

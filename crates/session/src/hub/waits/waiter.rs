@@ -4,11 +4,11 @@ use crate::commands::blocking::{Goal, Timeout, Wait};
 use crate::commands::server::write_disks;
 use crate::hub::Caller;
 use core::ops::Range;
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::reply::{self, Item, Scalar};
 use ringfort_resp::{ErrorClass, Protocol, ReplyWriter};
 use ringfort_ring::PartitionCount;
 use ringfort_wire::hub::{HubEvent, WAIT_ENTRY_BYTES};
-use std::collections::BTreeSet;
 
 /// Timeouts are rounded up to a multiple of this, so that many share one turn and its frames, µs.
 const GRAIN_US: u64 = 10_000;
@@ -150,7 +150,7 @@ impl Waiter {
     }
 
     /// Marks the wait entries in these partitions as unregistered. Returns whether there were any.
-    pub(super) fn lose_entries(&mut self, partitions: &BTreeSet<u16>) -> bool {
+    pub(super) fn lose_entries(&mut self, partitions: &OrderedSet<u16>) -> bool {
         let mut has_one = false;
         for entry in self.entries.iter_mut().filter(|entry| partitions.contains(&entry.partition)) {
             (entry.is_entered, entry.is_empty, has_one) = (false, false, true);

@@ -105,7 +105,7 @@ fn the_refused_polls_of_tools_are_not_among_the_errors() {
     assert!(
         process.call(&mut session, &crate::tool_login("default", "secret").join(" ")).starts_with("-LOADING")
     );
-    let mut errors = BTreeMap::new();
+    let mut errors = OrderedMap::new();
     process.clients.worker(0).stats().add_errors_to(&mut errors);
     assert_eq!(errors, [("NOAUTH".to_owned(), 1)].into());
 }

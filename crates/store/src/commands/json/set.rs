@@ -1,10 +1,9 @@
 //! JSON.SET, JSON.MERGE and JSON.MSET: the commands that can create a key or a member.
 
-use std::collections::BTreeMap;
-
 use ringfort_json::{
     Budget, Change, Document, Edits, Error, Matcher, Meaning, Node, Path, Type, check_prefixes, parse,
 };
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::Command;
 
 use super::{Context, JsonError, Outcome, Write, arity, document};
@@ -92,7 +91,7 @@ fn parse_options(command: Command, options: &[&[u8]]) -> Result<Mode, CommandErr
 /// `JSON.MSET key path json [key path json ...]`: OK. Each document is written once, however many parts name it.
 pub(super) async fn mset(context: &mut Context<'_>, inputs: Inputs<'_>) -> Result<Vec<Write>, CommandError> {
     let (parts, []) = context.args.as_chunks::<3>() else { return Err(arity(context.command)) };
-    let mut by_key = BTreeMap::<_, Vec<_>>::new();
+    let mut by_key = OrderedMap::<_, Vec<_>>::new();
     for (part, [key, _, text]) in parts.iter().enumerate() {
         context.budget.spend(CHANGE).await?;
         context.budget.spend_on(key).await?;

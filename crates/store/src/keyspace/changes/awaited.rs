@@ -7,7 +7,7 @@
 
 use super::Event;
 use crate::{Name, Store};
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 
 /// Identifies a key and its database by a hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,7 +50,7 @@ pub struct AwaitedKey {
 #[derive(Debug, Default)]
 pub struct AwaitedChanges {
     /// The number of fills of each key since it was last removed. It is 0 for a key that is gone.
-    pub fills: BTreeMap<KeyId, usize>,
+    pub fills: OrderedMap<KeyId, usize>,
     /// One bit for each database into which a swap has brought other keys.
     pub swapped_databases: u32,
 }
@@ -68,7 +68,7 @@ struct Guard {
 /// The awaited keys of a store, and what the present operation has done to them.
 #[derive(Debug, Default)]
 pub(crate) struct AwaitedKeys {
-    keys: BTreeMap<KeyId, AwaitedKey>,
+    keys: OrderedMap<KeyId, AwaitedKey>,
     changes: AwaitedChanges,
     guard: Guard,
 }

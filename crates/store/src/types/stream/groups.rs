@@ -19,8 +19,8 @@
 mod by_time;
 
 use core::ops::Range;
-use std::collections::BTreeMap;
 
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::Rules;
 
 use super::StreamId;
@@ -314,7 +314,7 @@ impl Groups {
     pub(super) fn restore(
         &mut self,
         (mut tail, value): Row<'_>,
-        groups: &mut BTreeMap<u64, Group>,
+        groups: &mut OrderedMap<u64, Group>,
     ) -> Option<()> {
         let (tag, given) = (varint::take(&mut tail)?, 1..=self.last_number);
         if tag == GROUP {
@@ -344,7 +344,7 @@ impl Groups {
         self.rows.check_invariants();
         // Rebuild from the snapshot rows. That validates all references, and must reproduce the index rows.
         let (mut again, mut groups) =
-            (Self { last_number: self.last_number, ..Self::default() }, BTreeMap::new());
+            (Self { last_number: self.last_number, ..Self::default() }, OrderedMap::new());
         assert!(
             self.stored_at(0).all(|row| again.restore(row, &mut groups).is_some()),
             "what a row names is there"

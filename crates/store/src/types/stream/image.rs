@@ -7,7 +7,7 @@
 //! | n | an [entry](super::entry), whose base is the one before it |
 //! | the rest | a [row](super::groups), by key: length of the key, length of the value, key, value |
 
-use std::collections::BTreeMap;
+use ringfort_ordered::OrderedMap;
 
 use super::{Entry, Group, Stream, StreamId};
 use crate::{
@@ -67,7 +67,7 @@ pub(crate) struct ImageReader {
     names: Vec<u8>,
     /// The key of the previous row, for checking the order.
     key: Vec<u8>,
-    groups: BTreeMap<u64, Group>,
+    groups: OrderedMap<u64, Group>,
 }
 
 impl ImageReader {

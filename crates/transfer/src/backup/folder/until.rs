@@ -3,13 +3,12 @@
 //! If a logged flush carries exactly the given time, each partition that got it ends just before it, and no clock is
 //! compared with another. All other partitions end by their log time.
 
-use std::collections::BTreeSet;
-
 use ringfort_cluster::meta::partitions_named;
 use ringfort_cluster::sort;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::log::Standing;
 use ringfort_engine::shard::backup::{LogPlace, LoggedFlush, ReplayError, StoredPartitions, StoredReplica};
+use ringfort_ordered::OrderedSet;
 use ringfort_ring::PartitionId;
 use ringfort_session::Event;
 use ringfort_toolkit::terminal::output::grouped;
@@ -113,7 +112,7 @@ fn rewind<'a>(search: &Search<'_, 'a>, main: &mut Reader<'a>) -> (StoredPartitio
     let mut partitions = StoredPartitions::new(main.map.partitions, main.map.implied_tags().clone());
     let mut lost = Vec::new();
     let (mut by_clock, mut too_new) = (Vec::new(), Vec::new());
-    let (mut others, mut nodes) = (BTreeSet::new(), BTreeSet::<String>::new());
+    let (mut others, mut nodes) = (OrderedSet::new(), OrderedSet::<String>::new());
     let mut ended: Vec<&Source<'_, 'a>> = Vec::new();
     let (mut quarantined, mut compacted) = (Vec::new(), Vec::new());
     for partition in main.map.partitions.iter() {
@@ -187,7 +186,7 @@ impl<'r, 'a> Search<'r, 'a> {
     fn new(readers: &'r [Reader<'a>], given_ms: u64, events: &[Event]) -> Self {
         let mut sources = Vec::new();
         for reader in readers {
-            let mut errors = BTreeSet::new();
+            let mut errors = OrderedSet::new();
             for partition in reader.map.partitions.iter() {
                 let read = reader.replica(GroupId::of(partition)).and_then(|replica| {
                     let Some(replica) = replica else { return Ok(()) };
@@ -371,7 +370,7 @@ impl<'r, 'a> Search<'r, 'a> {
     fn describe_flushes(&self) -> String {
         let flushes = self.sources.iter().flat_map(|source| &source.flushes).map(|flush| flush.time.sent_ms);
         let by_distance = sort::distinct(flushes.map(|ms| (ms.abs_diff(self.until_ms), ms)));
-        let nearest: BTreeSet<_> = by_distance.iter().take(LISTED_MAX).map(|(_, ms)| *ms).collect();
+        let nearest: OrderedSet<_> = by_distance.iter().take(LISTED_MAX).map(|(_, ms)| *ms).collect();
         if nearest.is_empty() {
             String::new()
         } else {
@@ -379,7 +378,7 @@ impl<'r, 'a> Search<'r, 'a> {
         }
     }
 
-    fn describe_ends(&self, by_clock: &[u16], others: &BTreeSet<u64>) -> String {
+    fn describe_ends(&self, by_clock: &[u16], others: &OrderedSet<u64>) -> String {
         let until = time::format(self.until_ms);
         let mut text = match self.named {
             Some(_) => format!("the data from just before the flush of {until}"),
@@ -475,7 +474,7 @@ fn mutually_nearest(sent_ms: u64, own: &[u64], others: &[u64]) -> Option<u64> {
     nearest(others, sent_ms).filter(|other| is_near(other) && nearest(own, *other) == Some(sent_ms))
 }
 
-fn listed(times: &BTreeSet<u64>) -> String {
+fn listed(times: &OrderedSet<u64>) -> String {
     let shown: Vec<_> = times.iter().take(LISTED_MAX).map(|ms| time::format(*ms)).collect();
     shown.join(", ") + if times.len() > LISTED_MAX { ", ..." } else { "" }
 }

@@ -11,11 +11,11 @@
 //! A batch that is cut short was never synced, so no reader has seen it. A wrong checksum may be in a batch that a reader
 //! has, whose offsets must not get other bytes, so it ends the stream.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use ringfort_disk::{Disk, DiskFile};
+use ringfort_ordered::OrderedMap;
 
 use super::{Batch, Checkpoint};
 use crate::segments::{Extent, Queue, Reader, Storage};
@@ -61,7 +61,7 @@ impl Backlog {
     /// # Errors
     /// The disk fails.
     pub fn open(disk: Arc<dyn Disk>, bytes_max: u64) -> io::Result<(Self, Recovered)> {
-        let mut segments = BTreeMap::new();
+        let mut segments = OrderedMap::new();
         for start in disk.list()?.iter().filter_map(|name| start_of(name)) {
             segments.insert(start, disk.open(&name_of(start))?.bytes()?);
         }

@@ -8,8 +8,7 @@
 //!
 //! A field without a size follows its length (4).
 
-use std::collections::BTreeSet;
-
+use ringfort_ordered::OrderedSet;
 use ringfort_ring::PartitionCount;
 use ringfort_wire::feed::{History, Position, StateId};
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
@@ -49,7 +48,7 @@ pub(super) struct Bookmark {
     /// So many units of the next entry were sent too.
     pub(super) sent_units: u32,
     /// So were these, as parts of transactions.
-    pub(super) ahead: BTreeSet<Place>,
+    pub(super) ahead: OrderedSet<Place>,
 }
 
 /// Names a unit within its partition.
@@ -133,7 +132,7 @@ impl Checkpoint {
 
 impl Bookmark {
     pub(super) fn at(after: Position) -> Self {
-        Self { after, sent_units: 0, ahead: BTreeSet::new() }
+        Self { after, sent_units: 0, ahead: OrderedSet::new() }
     }
 
     fn encode(&self, out: &mut Vec<u8>) {

@@ -9,9 +9,10 @@
 //!
 //! An attempt waits only for attempts that ran before one of its grants, and so committed earlier. Hence there is no cycle.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::{PartitionCount, PartitionId};
 use ringfort_wire::distributed::AttemptId;
 use ringfort_wire::feed::{Position, RecordedEntry, UnitKind};
@@ -29,7 +30,7 @@ const SPARE_UNITS: usize = 128;
 pub(super) struct Merge {
     queues: Vec<Queue>,
     /// The attempts of which a part is queued.
-    attempts: BTreeMap<AttemptId, Attempt>,
+    attempts: OrderedMap<AttemptId, Attempt>,
     /// The queue that is looked at first.
     turn: usize,
 }
@@ -53,11 +54,11 @@ struct Queue {
     /// The units before this place were sent by an earlier process.
     start: Place,
     /// The units that were sent ahead of the first unsent one.
-    ahead: BTreeSet<Place>,
+    ahead: OrderedSet<Place>,
     /// No unit of a higher index was sent.
     sent_index: u64,
     /// The attempts with a queued grant or expiry, whose part has not arrived.
-    holds: BTreeMap<AttemptId, Hold>,
+    holds: OrderedMap<AttemptId, Hold>,
     /// Set once all units before a split have arrived.
     first_child: Option<Position>,
 }
@@ -89,13 +90,13 @@ struct Hold {
 struct Attempt {
     /// The partitions beside the home, once the home's part has arrived.
     others: Option<Vec<PartitionId>>,
-    parts: BTreeMap<PartitionId, (Hold, Place)>,
+    parts: OrderedMap<PartitionId, (Hold, Place)>,
 }
 
 impl Merge {
     /// Continues at these bookmarks, one for each partition.
     pub(super) fn new(bookmarks: impl IntoIterator<Item = Bookmark>) -> Self {
-        Self { queues: bookmarks.into_iter().map(Queue::new).collect(), attempts: BTreeMap::new(), turn: 0 }
+        Self { queues: bookmarks.into_iter().map(Queue::new).collect(), attempts: OrderedMap::new(), turn: 0 }
     }
 
     /// Where a later process continues.
@@ -294,7 +295,7 @@ impl Queue {
             start,
             sent_index: ahead.last().map_or(in_order, |place| place.index),
             ahead,
-            holds: BTreeMap::new(),
+            holds: OrderedMap::new(),
             first_child: None,
         }
     }

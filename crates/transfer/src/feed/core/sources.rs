@@ -3,11 +3,10 @@
 //! All replicas record the same units, so any will do. But a replica that is cut off looks like one without writes, and
 //! only a leader can tell that there is nothing more. So a partition moves on through its replicas until it finds that.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use ringfort_cluster::sort;
 use ringfort_engine::clock::Now;
+use ringfort_ordered::OrderedSet;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::feed::{Answer, Cursor, Position, Progress};
@@ -41,7 +40,7 @@ struct Source {
     /// The first pieces of a large entry. Replicas may encode it differently, so they all come from `node`.
     pieces: Vec<u8>,
     /// The nodes that will never have the next units.
-    lacking: BTreeSet<NodeId>,
+    lacking: OrderedSet<NodeId>,
     /// When the first node lacked them.
     lacking_since_us: Option<u64>,
     /// The Unix time in ms before which all units have arrived.

@@ -9,10 +9,10 @@
 //!   A restart that finds such a place takes a new copy.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::commands::is_option;
 use ringfort_resp::reply::Value;
 use ringfort_resp::{Command, ErrorClass, Rejection};
@@ -37,7 +37,7 @@ pub(super) struct Executor<'a> {
     feed: &'a Feed<'a>,
     transactions: Transactions<'a>,
     /// For each transaction of the present run that has changed anything, the number of its complete entries.
-    begun: RefCell<BTreeMap<u64, usize>>,
+    begun: RefCell<OrderedMap<u64, usize>>,
 }
 
 impl<'a> Executor<'a> {

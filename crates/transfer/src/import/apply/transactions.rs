@@ -6,11 +6,10 @@
 //! # Invariants
 //! - With `--state`, each transaction finds the place of the one before, or else the cluster has gone back.
 
-use std::collections::BTreeMap;
-
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::reply::Value;
 use ringfort_resp::{ErrorClass, write_command};
 use ringfort_toolkit::access::client::Client;
@@ -59,8 +58,8 @@ pub(in crate::import) struct Transactions<'a> {
 ///
 /// # Errors
 /// The cluster fails for long.
-pub(in crate::import) fn read_places(live: &Live<'_>) -> anyhow::Result<BTreeMap<u64, Place>> {
-    let mut places = BTreeMap::new();
+pub(in crate::import) fn read_places(live: &Live<'_>) -> anyhow::Result<OrderedMap<u64, Place>> {
+    let mut places = OrderedMap::new();
     for database in databases_in(live.cluster.databases()).map(u64::from) {
         let place = live.cluster.with_connection(|connection| read_place(connection, database, PLACE_KEY))?;
         places.extend(place.map(|place| (database, place)));

@@ -7,8 +7,7 @@
 //! - A transaction of the source lies in one batch, or its databases are hidden before any part of it is executed.
 //! - The changes of one database keep their order.
 
-use std::collections::BTreeMap;
-
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::UNSHARDED_DATABASES;
 use ringfort_wire::following::databases_in;
 
@@ -64,7 +63,7 @@ pub(crate) struct Halves<'a> {
 /// Plans the execution of whole transactions.
 pub fn plan(entries: &[Entry]) -> Vec<Task<'_>> {
     let mut tasks = Vec::new();
-    let mut waiting = BTreeMap::<u64, Vec<&Entry>>::new();
+    let mut waiting = OrderedMap::<u64, Vec<&Entry>>::new();
     for transaction in entries.chunk_by(|one, next| one.transaction == next.transaction) {
         let are_apart = |pair: &[Entry]| {
             pair[0].change.batch().is_none() || pair[0].change.batch() != pair[1].change.batch()
@@ -98,7 +97,7 @@ pub(crate) fn halve<'a>(batch: &'a [&'a Entry]) -> Option<Halves<'a>> {
 
 /// Divides databases into the sets that share a batch.
 pub(crate) fn sets_by_batch(databases: impl Iterator<Item = u8>) -> impl Iterator<Item = u32> {
-    let mut sets = BTreeMap::<u64, u32>::new();
+    let mut sets = OrderedMap::<u64, u32>::new();
     databases.for_each(|database| *sets.entry(batch_of(database.into())).or_default() |= 1 << database);
     sets.into_values()
 }

@@ -1,9 +1,8 @@
 //! What a Redis or Valkey server says about itself in INFO.
 
-use std::collections::BTreeMap;
-
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::commands;
 
 /// Commands that Ringfort may lack, and that a primary sends as DEL.
@@ -11,7 +10,7 @@ pub(crate) const DELETIONS: [&str; 3] = ["delex", "delifeq", "migrate"];
 
 /// The fields of a reply to INFO.
 #[derive(Debug, Clone)]
-pub struct Info(pub BTreeMap<String, String>);
+pub struct Info(pub OrderedMap<String, String>);
 
 impl Info {
     /// Parses a reply. A heading becomes a field without a value.

@@ -7,8 +7,7 @@ mod json;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
-
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::Command;
 use ringfort_resp::commands::is_option;
 use serde::{Deserialize, Serialize};
@@ -180,7 +179,7 @@ fn divide_by_key(write: Write) -> Vec<Write> {
     if write.spec.command != Command::JsonMSet {
         return vec![write];
     }
-    let mut by_key: BTreeMap<&[u8], Vec<&[u8]>> = BTreeMap::new();
+    let mut by_key: OrderedMap<&[u8], Vec<&[u8]>> = OrderedMap::new();
     for part in write.args[1..].chunks(3) {
         by_key.entry(&part[0]).or_default().extend(part.iter().map(Vec::as_slice));
     }

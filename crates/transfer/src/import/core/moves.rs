@@ -6,8 +6,9 @@
 //! # Invariants
 //! - A list is forgotten at the first change of it that is no push or pop. Its later moves stay as they are.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::Command;
 use ringfort_resp::commands::is_option;
 use ringfort_ring::ImpliedTags;
@@ -22,7 +23,7 @@ type ListName<'a> = (u64, &'a [u8]);
 
 /// The known elements of some lists. The middle of a list is missing if no pop of the batch can reach it.
 #[derive(Debug, Default)]
-pub struct ListEnds<'a>(BTreeMap<ListName<'a>, VecDeque<Vec<u8>>>);
+pub struct ListEnds<'a>(OrderedMap<ListName<'a>, VecDeque<Vec<u8>>>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
@@ -32,16 +33,16 @@ enum End {
 
 impl<'a> ListEnds<'a> {
     /// Returns the lists that are worth reading before a batch, each with the number of elements that it needs of both ends.
-    pub fn wanted(batch: &[&'a Entry], tags: &ImpliedTags) -> BTreeMap<ListName<'a>, usize> {
+    pub fn wanted(batch: &[&'a Entry], tags: &ImpliedTags) -> OrderedMap<ListName<'a>, usize> {
         let pops = batch.iter().filter_map(|entry| match &entry.change {
             Change::Write(write) if popped_end(write).is_some() => Some(write),
             _ => None,
         });
         let moves: Vec<&Write> = pops.clone().filter(|write| write.spans_slots(tags)).collect();
         if moves.len() < MOVES_MIN {
-            return BTreeMap::new();
+            return OrderedMap::new();
         }
-        let mut wanted = BTreeMap::new();
+        let mut wanted = OrderedMap::new();
         wanted.extend(moves.into_iter().map(|write| (name(write, 1), 0)));
         for write in pops {
             wanted.entry(name(write, 1)).and_modify(|count| *count += 1);

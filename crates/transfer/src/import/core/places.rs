@@ -2,8 +2,7 @@
 //!
 //! Each [batch](super::batches) has its own place, because the batches are executed one after the other.
 
-use std::collections::BTreeMap;
-
+use ringfort_ordered::OrderedMap;
 use serde::{Deserialize, Serialize};
 
 use super::batches::batch_of;
@@ -69,7 +68,7 @@ impl Place {
 #[derive(Debug, Default)]
 pub struct Steps {
     /// The last step of each batch that an earlier process has applied.
-    applied: BTreeMap<u64, Step>,
+    applied: OrderedMap<u64, Step>,
     step: Step,
 }
 

@@ -10,8 +10,7 @@
 //! - A server keeps a key until the cluster has applied the deletion, so that this cannot hit another server's new key.
 //! - A dropped key stays dropped until the cluster has deleted it.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::Command;
 use ringfort_resp::commands::{is_option, key_flags_among};
 use twox_hash::XxHash3_64;
@@ -24,13 +23,13 @@ use crate::import::core::Write;
 pub(super) struct Owners {
     /// Random, so that two keys with one hash do not stop the next import too.
     seed: u64,
-    held: BTreeSet<Held>,
-    dropped: BTreeMap<KeyId, Deletion>,
+    held: OrderedSet<Held>,
+    dropped: OrderedMap<KeyId, Deletion>,
     /// The entries of `held` whose key is dropped. Counting them would lengthen the pause of the cut-over.
     dropped_copies: u64,
     routing: Option<Routing>,
     /// The stranded copies. One that has gone without a DEL stays here.
-    stranded: BTreeSet<Held>,
+    stranded: OrderedSet<Held>,
 }
 
 /// What the clients of twemproxy see of a write.
@@ -73,7 +72,7 @@ pub(super) struct Key {
 #[derive(Default)]
 pub(super) struct Changes {
     /// The keys that the server has, or may have, removed.
-    pub(super) removed: BTreeMap<Key, Removal>,
+    pub(super) removed: OrderedMap<Key, Removal>,
     pub(super) dropped: Vec<Dropped>,
 }
 

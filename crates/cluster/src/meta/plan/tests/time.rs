@@ -78,7 +78,7 @@ impl Model {
     fn pass_bytes(&mut self) {
         let look = self.map.moving.bytes_per_s * LOOK_MS / 1000;
         let has_begun = |transfer: &&mut Transfer| transfer.begins_ms <= self.now_ms;
-        let (mut sends, mut receives) = (BTreeMap::new(), BTreeMap::new());
+        let (mut sends, mut receives) = (OrderedMap::new(), OrderedMap::new());
         for transfer in self.transfers.iter_mut().filter(has_begun) {
             *sends.entry(transfer.from.clone()).or_insert(0) += u64::from(transfer.unsent > 0);
             *receives.entry(transfer.replica.node.clone()).or_insert(0) += u64::from(transfer.missing > 0);

@@ -6,9 +6,9 @@
 
 use super::history::{Attempt, History, Holds, LogSummary, LoggedRun, Part};
 use super::order::LogOrder;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::PartitionId;
 use ringfort_wire::distributed::AttemptId;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Most log time that a partition gives up to keep transactions whole. One replica that is hours behind must not cost the
 /// other partitions those hours.
@@ -18,13 +18,13 @@ const GIVEN_UP_MS_MAX: u64 = 5_000;
 #[derive(Debug, Default)]
 pub struct StoredCut {
     /// The last entry that is applied in each partition.
-    pub indexes: BTreeMap<PartitionId, u64>,
+    pub indexes: OrderedMap<PartitionId, u64>,
     /// The decided attempts that must still run, with the partitions in which they must.
-    pub completed: BTreeSet<(AttemptId, PartitionId)>,
+    pub completed: OrderedSet<(AttemptId, PartitionId)>,
     /// The attempts that are in only some of their partitions.
-    pub divided: BTreeSet<AttemptId>,
+    pub divided: OrderedSet<AttemptId>,
     /// The attempts of which it is unknown whether a snapshot has their writes.
-    pub unverified: BTreeSet<AttemptId>,
+    pub unverified: OrderedSet<AttemptId>,
 }
 
 /// How far a partition has come with an attempt at the cut.
@@ -44,7 +44,7 @@ enum Progress {
 
 impl StoredCut {
     pub(super) fn of(history: &History, skew_ms: u64) -> Self {
-        let mut indexes: BTreeMap<_, _> =
+        let mut indexes: OrderedMap<_, _> =
             history.logs.iter().map(|(p, log)| (*p, log.commit_index)).collect();
         let order = &LogOrder::of(history);
         loop {

@@ -7,17 +7,17 @@ use super::StoredReplica;
 use crate::shard::backup::ReplayError;
 use crate::shard::backup::replay::{RECLAIM_STEPS, apply};
 use crate::shard::machine::{PartitionMachine, Turns};
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::PartitionId;
 use ringfort_wire::distributed::{AttemptId, Step, StepAnswer, Writes, step_of};
 use ringfort_wire::entry::{Entry, OpKind};
 use ringfort_wire::request::Status;
-use std::collections::BTreeMap;
 
 /// What the replayed logs show.
 #[derive(Debug, Default)]
 pub(super) struct History {
-    pub(super) logs: BTreeMap<PartitionId, LogSummary>,
-    pub(super) attempts: BTreeMap<AttemptId, Attempt>,
+    pub(super) logs: OrderedMap<PartitionId, LogSummary>,
+    pub(super) attempts: OrderedMap<AttemptId, Attempt>,
 }
 
 /// The range of one partition's log. Times are log times.
@@ -147,7 +147,7 @@ impl History {
         index: u64,
         data: &[u8],
     ) -> Result<(), ReplayError> {
-        let mut steps: BTreeMap<_, _> = steps_of(data).collect();
+        let mut steps: OrderedMap<_, _> = steps_of(data).collect();
         machine.reclaim(RECLAIM_STEPS);
         apply(machine, turns, index, data, |position, status| {
             // A `Commit` may be answered "aborted".

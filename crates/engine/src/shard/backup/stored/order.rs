@@ -3,8 +3,8 @@
 //! All grants of an attempt precede all its runs. So an attempt that two logs both show connects their orders.
 
 use super::history::{Attempt, History, Part};
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::PartitionId;
-use std::collections::BTreeMap;
 
 /// An attempt with more partitions is not used, because the work grows with their square.
 const PARTS_MAX: usize = 32;
@@ -13,9 +13,9 @@ const PARTS_MAX: usize = 32;
 #[derive(Debug, Default)]
 pub(super) struct LogOrder {
     /// What is granted after this entry runs after the snapshot of the second.
-    after_snapshot: BTreeMap<(PartitionId, PartitionId), u64>,
+    after_snapshot: OrderedMap<(PartitionId, PartitionId), u64>,
     /// What runs before this entry was granted before the end of the second.
-    before_end: BTreeMap<(PartitionId, PartitionId), u64>,
+    before_end: OrderedMap<(PartitionId, PartitionId), u64>,
 }
 
 impl LogOrder {

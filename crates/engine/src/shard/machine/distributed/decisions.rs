@@ -4,9 +4,9 @@
 //! without a decision and without a hold is aborted. Two log indexes cover the cases in which that would be wrong.
 
 use bytes::Bytes;
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::distributed::{AttemptId, Decision, StepAnswer};
 use ringfort_wire::frame::{Reader, WireError};
-use std::collections::BTreeMap;
 
 /// Most bytes of decisions in one partition. An attempt whose decision does not fit is aborted, and starts again.
 pub(crate) const DECISION_BYTES_MAX: usize = 64 << 20;
@@ -17,7 +17,7 @@ const ENTRY_BYTES: usize = 64;
 #[derive(Debug, Default)]
 pub(in crate::shard::machine) struct Decisions {
     /// The encoded [`Decision`] of each committed attempt.
-    committed: BTreeMap<AttemptId, Bytes>,
+    committed: OrderedMap<AttemptId, Bytes>,
     bytes: usize,
     /// Index of the last abort. An attempt that began before its proxy learned of that abort gets no hold here.
     fence: u64,

@@ -5,8 +5,8 @@
 //! order of this index.
 
 use super::OpId;
+use ringfort_ordered::OrderedSet;
 use ringfort_wire::distributed::HoldName;
-use std::collections::BTreeSet;
 
 /// Number of slots whose queues are allocated together.
 const PAGE_SLOTS: usize = u64::BITS as usize;
@@ -35,7 +35,7 @@ enum Queue {
     #[default]
     Empty,
     One((HoldName, Place)),
-    Several(BTreeSet<(HoldName, Place)>),
+    Several(OrderedSet<(HoldName, Place)>),
 }
 
 /// The queues of a partition, by slot.

@@ -20,11 +20,12 @@ use super::name_index::{NameIndex, Place, Rank};
 use super::slots::slots_among;
 use super::{Conditions, HoldOverlay};
 use bytes::Bytes;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::PartitionId;
 use ringfort_wire::distributed::{AttemptId, HoldName};
 use ringfort_wire::entry::Op;
 use ringfort_wire::frame::{Reader, WireError};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// Log time after which a granted hold is *stuck*, and commands are refused instead of waiting for it. A finisher ends the
 /// hold of a dead proxy much sooner, and a living proxy renews it, so a hold gets stuck only if its home has no majority.
@@ -223,14 +224,14 @@ pub(super) enum Due {
 /// All queues of a partition.
 #[derive(Debug, Default)]
 pub(crate) struct Queues {
-    members: BTreeMap<OpId, Member>,
+    members: OrderedMap<OpId, Member>,
     by_name: NameIndex,
     /// The holds.
-    by_attempt: BTreeSet<(AttemptId, OpId)>,
+    by_attempt: OrderedSet<(AttemptId, OpId)>,
     /// The members that wait.
-    by_sender: BTreeSet<(Sender, OpId)>,
+    by_sender: OrderedSet<(Sender, OpId)>,
     /// The granted holds that were not stuck at the last entry, by [`Member::alive_ms`].
-    by_grant: BTreeSet<(u64, OpId)>,
+    by_grant: OrderedSet<(u64, OpId)>,
     waiting_bytes: usize,
     /// The logical bytes that all members may still add.
     growth: u64,
@@ -626,7 +627,7 @@ impl Queues {
         {
             let names = self.members.get(&stuck).map_or(&[][..], |member| &member.names);
             let queued = slots_among(names).flat_map(|slot| self.by_name.of_whole_slot(slot));
-            let waiting: BTreeSet<OpId> = queued.filter(|id| *id != stuck).collect();
+            let waiting: OrderedSet<OpId> = queued.filter(|id| *id != stuck).collect();
             waiting.into_iter().for_each(|id| self.dismiss(id, Dismissal::Stuck));
         }
     }

@@ -6,13 +6,14 @@
 
 use crate::shard::machine::{legacy, parse};
 use ringfort_lua::{Pool, Script, Sha};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::{Command, ReplyWriter, Rules};
 use ringfort_session::script_cache::{Reach, Traits};
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
 use ringfort_wire::script::{BODY_BYTES_MAX, BODY_TOO_LONG};
 use ringfort_wire::transaction::Commands;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// Most bytes of loaded scripts: twenty times what a large job queue has. Each counts [`COST_BYTES`] more than its length.
@@ -51,7 +52,7 @@ pub(super) struct Body {
 /// A thread's script bodies, keyed by a fast hash of their text, so that a repeated EVAL needs no SHA1.
 #[derive(Default)]
 struct BodyCache {
-    bodies: BTreeMap<u64, Weak<Body>>,
+    bodies: OrderedMap<u64, Weak<Body>>,
     /// Size of `bodies` at which dead entries are next removed.
     sweep_at: usize,
 }
@@ -120,7 +121,7 @@ struct Loaded {
 /// A partition's scripts: those from SCRIPT LOAD, and a bounded cache of those from EVAL. None is in both.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Bodies {
-    loaded: BTreeMap<Name, Loaded>,
+    loaded: OrderedMap<Name, Loaded>,
     loaded_bytes: usize,
     /// Bytes of all scripts that were added to `loaded`, which is the clock of their uses. It stays 0 below
     /// level 7, whose snapshots hold no uses.
@@ -166,7 +167,7 @@ impl Bodies {
     /// Whether an EVALSHA among `commands` names a script that is neither stored nor brought by an earlier EVAL.
     #[cold]
     fn lacks_script(&self, commands: &[u8]) -> bool {
-        let (mut present, mut texts) = (BTreeSet::new(), BTreeSet::new());
+        let (mut present, mut texts) = (OrderedSet::new(), OrderedSet::new());
         // Hashing cannot pause, so it is bounded. The cache of EVAL would not keep more text either.
         let mut hashed_bytes = 0;
         for (_, command, args) in Commands(commands).filter_map(parse) {

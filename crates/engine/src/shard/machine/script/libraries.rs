@@ -9,17 +9,17 @@ use super::bodies::Body;
 use super::exhausted::ScriptId;
 use super::{Limit, StartError};
 use ringfort_lua::{Engine, Flags, Input, Limits, Pool};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::Rules;
 use ringfort_store::Store;
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
 use ringfort_wire::functions::{Function, Functions, NOT_FOUND, Text};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Libraries {
     pub(super) version: u64,
-    by_name: BTreeMap<Text, (Arc<Body>, Vec<Function>)>,
+    by_name: OrderedMap<Text, (Arc<Body>, Vec<Function>)>,
 }
 
 /// The argument of `FunctionKeep` for a partition that has the version `kept` or a later one.

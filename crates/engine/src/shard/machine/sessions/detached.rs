@@ -4,8 +4,9 @@
 //! if its link or the leader fails as the write is executed. No acknowledgement follows, so these replies are dropped
 //! when they are old or too many. A copy of the write then gets `outcome unknown`, and is never executed again.
 
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// Most bytes of one partition's replies. That is enough for the short replies of full queues.
 const BYTES_MAX: usize = 2 << 20;
@@ -15,7 +16,7 @@ const ENTRY_BYTES: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct DetachedReplies {
     /// By session and seq.
-    replies: BTreeMap<(u64, u64), Box<[u8]>>,
+    replies: OrderedMap<(u64, u64), Box<[u8]>>,
     /// The keys of `replies`, the oldest first.
     order: VecDeque<(u64, u64)>,
     bytes: usize,

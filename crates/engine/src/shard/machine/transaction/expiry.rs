@@ -5,12 +5,12 @@
 
 use crate::shard::machine::distributed::Conditions;
 use crate::shard::machine::parse;
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::Command;
 use ringfort_store::{ExpiredKey, Moment, Name, Store, named_keys, remove_due};
 use ringfort_wire::distributed::{TryOptions, moment_of, put_removal};
 use ringfort_wire::frame::Reader;
 use ringfort_wire::transaction::{Commands, WatchedKey};
-use std::collections::BTreeSet;
 
 /// The expiries that one `Try` has met.
 #[derive(Debug, Default)]
@@ -95,7 +95,7 @@ impl TryExpiry {
 
 /// Judges the keys that an encoded command names in its hold.
 fn look_at_named(moment: &Moment, store: &Store, command: &[u8]) {
-    let (mut parsed, mut copied_keys) = (parse(command), BTreeSet::new());
+    let (mut parsed, mut copied_keys) = (parse(command), OrderedSet::new());
     // A copied key may be in this store too, but belongs to another hold, whose overlay is not installed.
     if let Some((_, Command::WithCopiedKeys, args)) = &parsed
         && let [inner, ref rest @ ..] = args[..]

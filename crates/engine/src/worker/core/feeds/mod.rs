@@ -17,10 +17,10 @@ use crate::worker::exchange::Item;
 use crate::worker::recording::FeedReport;
 use crate::worker::shared::Shared;
 use recordings::{Recordings, position_of};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_wire::feed::{BACKLOG_SIZE, FEEDS_MAX, HAS_FEED, KEEP_MS, Kept, Position, Request};
 use ringfort_wire::{ClusterMap, GroupId, MetaChange};
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Ticks for which a worker that has heard of one feed still keeps all units for others. Each calls every 2 s.
@@ -31,7 +31,7 @@ const DEPARTURE_TICKS: u64 = 10_000 / TICK_MS;
 /// The feeds of one worker.
 #[derive(Debug)]
 pub(super) struct Feeds {
-    known: BTreeMap<u64, Feed>,
+    known: OrderedMap<u64, Feed>,
     /// The tick until which all units are kept for feeds that the map mentions, but that have not called yet.
     awaited_until: Option<u64>,
     /// Whether the last map had the mark of a feed.
@@ -55,7 +55,7 @@ impl Feeds {
     pub(super) fn new(shared: &Shared, worker: u16, map: &ClusterMap) -> Self {
         let recordings = Recordings::new(shared.feeds.account(worker), map.has_feed());
         let mut feeds = Self {
-            known: BTreeMap::new(),
+            known: OrderedMap::new(),
             awaited_until: None,
             is_in_map: false,
             recordings,

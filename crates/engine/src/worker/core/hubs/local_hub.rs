@@ -15,6 +15,7 @@ use crate::worker::exchange::Item;
 use crate::worker::hubs::HubRoute;
 use crate::worker::ports::{PortTable, worker_of};
 use crate::worker::shared::Shared;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_proxy::forwarder::Forwarder;
 use ringfort_ring::NodeId;
 use ringfort_session::hub::{Hub, HubClients, InternalCommand};
@@ -25,7 +26,6 @@ use ringfort_session::{Host as _, Session, Ticket};
 use ringfort_wire::distributed::StepAnswer;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::{ClusterMap, FrameKind, GroupId, WireError, frame};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// This node's number in the hub's in-process links. The forwarder's connections to this node use another number.
 const HOME: usize = 0;
@@ -45,7 +45,7 @@ impl Hubs {
             hub,
             is_due: false,
             nodes: vec![options.node.clone()],
-            up: BTreeMap::new(),
+            up: OrderedMap::new(),
             forwarder: None,
             finisher_requests: Slab::default(),
             output: Vec::new(),
@@ -172,8 +172,8 @@ impl Hubs {
 
     /// The workers to which the hub needs a link on the request channel. An open link stays open even when it is no
     /// longer needed.
-    pub(crate) fn wanted_hub_links(&self, cx: &Context) -> BTreeSet<(NodeId, u16)> {
-        let (mut wanted, home) = (BTreeSet::new(), &cx.options.node);
+    pub(crate) fn wanted_hub_links(&self, cx: &Context) -> OrderedSet<(NodeId, u16)> {
+        let (mut wanted, home) = (OrderedSet::new(), &cx.options.node);
         let Some(map) = &cx.ports.map else { return wanted };
         if self.hub.has_channels() {
             for id in map.nodes.iter().map(|node| &node.id).filter(|id| *id != home) {

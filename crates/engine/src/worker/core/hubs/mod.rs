@@ -10,6 +10,7 @@ use crate::clock::Now;
 use crate::shard::Group;
 use crate::shard::transactions::finisher::FinisherRequest;
 use crate::worker::hubs::{HubRoute, HubService, WorkerLog};
+use ringfort_ordered::OrderedMap;
 use ringfort_proxy::forwarder::Forwarder;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::hub::Hub;
@@ -17,7 +18,6 @@ use ringfort_session::link::LinkId;
 use ringfort_session::slab::Slab;
 use ringfort_wire::hub::HubRequest;
 use ringfort_wire::{GroupId, WireError};
-use std::collections::BTreeMap;
 
 fn group_of(partition: u16) -> u16 {
     GroupId::of(PartitionId(partition)).0
@@ -34,7 +34,7 @@ pub(super) struct Hubs {
     /// Node ids, indexed by `LinkId::node`.
     nodes: Vec<NodeId>,
     /// The links that are up, each with its node's number of workers.
-    up: BTreeMap<LinkId, u16>,
+    up: OrderedMap<LinkId, u16>,
     /// Created at the first blocking pop, or when a finisher first acts.
     forwarder: Option<Box<Forwarder>>,
     /// The finishers' steps that the forwarder has not answered, each with the group that has sent it.

@@ -5,11 +5,11 @@ use crate::shard::Machine;
 use crate::shard::raft::TICK_MS;
 use crate::worker::core::{Context, HOUSEKEEPING_TICKS};
 use ringfort_cluster::meta::down::{down_change, is_monitored};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::level::OLDEST_SERVED;
 use ringfort_ring::NodeId;
 use ringfort_wire::settings::MAXMEMORY;
 use ringfort_wire::{GroupId, MetaChange};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Longest gap between two heartbeats of a live node, in ticks (3 s). They are sent every second.
 const PAUSE_TICKS: u64 = 3 * HOUSEKEEPING_TICKS;
@@ -23,11 +23,11 @@ pub(super) struct FailureDetector {
     /// The leader term in which the detector runs; 0 while this worker does not lead.
     term: u64,
     /// For each node, the tick of this term at which the detector first expected its heartbeats.
-    expected_since: BTreeMap<NodeId, u64>,
+    expected_since: OrderedMap<NodeId, u64>,
     /// For each node, the ticks of the first and last heartbeat of its current unbroken series.
-    last_seen: BTreeMap<NodeId, (u64, u64)>,
+    last_seen: OrderedMap<NodeId, (u64, u64)>,
     /// The last epoch, down nodes and used sixteenths of `maxmemory` that needed no change to the map.
-    known: Option<(u64, BTreeSet<NodeId>, Option<u64>)>,
+    known: Option<(u64, OrderedSet<NodeId>, Option<u64>)>,
 }
 
 impl FailureDetector {
@@ -92,7 +92,7 @@ impl FailureDetector {
         let down_after = u64::from(map.moving.down_after_s) * 1000 / TICK_MS;
         // Skip nodes that have never joined: they hold nothing that could move elsewhere.
         let members = map.nodes.iter().filter(|node| node.id != own && node.store_id != 0);
-        let down: BTreeSet<NodeId> = members
+        let down: OrderedSet<NodeId> = members
             .filter(|node| self.is_down(&node.id, node.is_down, ticks, down_after))
             .map(|node| node.id.clone())
             .collect();

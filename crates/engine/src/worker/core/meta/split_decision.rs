@@ -5,11 +5,11 @@
 
 use crate::shard::raft::TICK_MS;
 use ringfort_cluster::meta::partitions_named;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::MapNode;
 use ringfort_wire::map::split::SplitStep;
-use std::collections::BTreeMap;
 
 /// Ticks after which an attempt is cancelled (1 s). Clients wait meanwhile.
 const TIMEOUT_TICKS: u64 = 1000 / TICK_MS;
@@ -20,7 +20,7 @@ const REPEAT_TICKS: u64 = 100 / TICK_MS;
 #[derive(Debug, Default)]
 pub(super) struct SplitDecision {
     /// Each member's furthest report, with the number of its attempt.
-    reports: BTreeMap<NodeId, (u64, Report)>,
+    reports: OrderedMap<NodeId, (u64, Report)>,
     /// The attempt that the two ticks below belong to.
     number: u64,
     cancel_at: u64,

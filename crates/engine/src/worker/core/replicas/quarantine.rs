@@ -29,10 +29,11 @@ use crate::worker::core::storage::snapshots::Restore;
 use crate::worker::core::storage::{WRITE_RETRY_TICKS, ignore_disk_full};
 use crate::worker::core::{Context, Core, HOUSEKEEPING_TICKS, Meta, Storage};
 use ringfort_cluster::meta::{MetaMachine, recover};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_wire::map::succession::is_stopped;
 use ringfort_wire::meta::QUARANTINE_REPORTS_MAX;
 use ringfort_wire::{ClusterMap, GroupId, MetaChange, QuarantineReport};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// Ticks without a leader after which a replica of a group that has lost its majority is quarantined (3 s, several
 /// elections).
@@ -48,9 +49,9 @@ const SNAPSHOT_BYTES: usize = 256 << 10;
 #[derive(Debug, Default)]
 pub(super) struct Quarantine {
     /// By group id.
-    replicas: BTreeMap<u16, QuarantinedReplica>,
+    replicas: OrderedMap<u16, QuarantinedReplica>,
     /// The groups whose quarantined replicas have [diverged], and are therefore not reported.
-    diverged: BTreeSet<u16>,
+    diverged: OrderedSet<u16>,
     /// Groups whose next incarnation starts from the replica on this worker, in the order in which they are recovered.
     recovery_sources: VecDeque<u16>,
     /// Epoch of a map that names all of these recovery sources.
@@ -58,11 +59,11 @@ pub(super) struct Quarantine {
     /// Tick from which a recovery is retried after its snapshot found the disk full.
     recover_again_at: u64,
     /// For each running replica whose group cannot elect a leader: the tick since which it has had none.
-    leaderless: BTreeMap<u16, u64>,
+    leaderless: OrderedMap<u16, u64>,
     /// The founders whose logs are gone, by group id; see [`Replicas::quarantine_founders_without_log`].
-    pub(super) founders_without_log: BTreeMap<u16, u64>,
+    pub(super) founders_without_log: OrderedMap<u16, u64>,
     /// On the meta group's leader, for each group with quarantined replicas: the tick since which it has waited for the others.
-    unreported: BTreeMap<u16, u64>,
+    unreported: OrderedMap<u16, u64>,
 }
 
 /// A replica that has a log but does not run.

@@ -16,10 +16,10 @@ use crate::worker::core::storage::{WRITE_RETRY_TICKS, ignore_disk_full};
 use crate::worker::core::{Context, Core, Storage};
 use crate::worker::ports::worker_of;
 use ringfort_cluster::meta::leaders::{Tier, Tiers};
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::map::split::CHILD_TERM;
 use ringfort_wire::map::{MapGroup, MapReplica};
 use ringfort_wire::{ClusterMap, GroupId};
-use std::collections::BTreeMap;
 
 impl Core {
     /// Repairs what a crash left half done, and starts or quarantines the replicas that the stored `map` places here.
@@ -37,7 +37,7 @@ impl Core {
         }
         // Make the quarantines durable before any replica starts.
         self.storage.write_durably()?;
-        let recovered = recovered.into_iter().map(|r| (r.group, r)).collect::<BTreeMap<_, _>>();
+        let recovered = recovered.into_iter().map(|r| (r.group, r)).collect::<OrderedMap<_, _>>();
         for (id, _) in map.all_groups() {
             self.start_placed(map, id, recovered.get(&id.0))?;
         }

@@ -4,9 +4,9 @@ use crate::clock::Now;
 use crate::shard::Group;
 use crate::worker::core::Context;
 use ringfort_cluster::meta::load::BUSY_PERCENT;
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::budget::share_bytes;
 use ringfort_wire::usage::{PartitionUsage, Usage};
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 /// The time over which commands are counted, µs.
@@ -19,7 +19,7 @@ const UNANNOUNCED_RATIO: u64 = 16;
 pub(super) struct UsageMeter {
     sampled_us: u64,
     /// For each group, its commands so far and its rate in the last sample.
-    commands: BTreeMap<u16, (u64, u32)>,
+    commands: OrderedMap<u16, (u64, u32)>,
     bytes: u64,
     /// The change of `bytes` that is announced at once; `None` if no budget depends on it.
     tolerance: Option<u64>,

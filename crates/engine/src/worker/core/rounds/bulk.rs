@@ -18,8 +18,9 @@ use crate::worker::core::Context;
 use crate::worker::core::context::groups::Groups;
 use crate::worker::core::context::run_queue::RunQueue;
 use crate::worker::ports::{PortTable, put_raft_frame, worker_of};
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// The smallest window, in messages: 2 MiB by default.
 const WINDOW_MESSAGES: usize = 32;
@@ -46,7 +47,7 @@ pub(super) type SendBulk<'a> = dyn FnMut(&NodeId, u16, &mut Vec<u8>) -> usize + 
 
 /// The links that have bulk followers or unsent frames, by node and worker.
 #[derive(Debug, Default)]
-pub(crate) struct BulkLinks(BTreeMap<(NodeId, u16), Link>);
+pub(crate) struct BulkLinks(OrderedMap<(NodeId, u16), Link>);
 
 #[derive(Debug, Default)]
 struct Link {

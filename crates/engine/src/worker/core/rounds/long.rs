@@ -20,8 +20,9 @@ use crate::shard::{ApplyError, Group, Origin};
 use crate::worker::core::context::groups::Groups;
 use crate::worker::core::{Context, Hubs};
 use crate::worker::ports::PortTable;
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::working::Working;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The longest share of one turn, µs. A stall of the process must not be followed by a long turn.
@@ -48,7 +49,7 @@ pub(crate) struct LongWork {
     owes_slices: bool,
     pub(super) scripts: ScriptMemory,
     /// For each group with uncommitted entries, its commit index and the number of reports since that last rose.
-    commits: BTreeMap<u16, (u64, u8)>,
+    commits: OrderedMap<u16, (u64, u8)>,
 }
 
 impl LongWork {

@@ -12,12 +12,12 @@ use crate::log::{LogError, Pinned, parse_stored_id, stored_id};
 use crate::shard::raft::TICK_MS;
 use crate::shard::{Origin, Ports as _, Submission, machine};
 use crate::worker::core::{Context, Job, Replicas};
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::PartitionId;
 use ringfort_wire::GroupId;
 use ringfort_wire::backup::{PIECE_BYTES_MAX, Request};
 use ringfort_wire::map::split::{splits_of, without_splits};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Time after which a pin that was not renewed is dropped.
@@ -63,7 +63,7 @@ enum Refusal {
 #[derive(Default)]
 pub(super) struct Backups {
     /// By the group's id on disk, which tells a parent from its children, and by backup.
-    pins: BTreeMap<(u16, u64), Pin>,
+    pins: OrderedMap<(u16, u64), Pin>,
     /// The reads that the shell has not taken yet.
     new_reads: Vec<BackupRead>,
     reads_in_flight: usize,

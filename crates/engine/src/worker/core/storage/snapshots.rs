@@ -24,10 +24,11 @@ use crate::shard::raft::Message;
 use crate::shard::{Group, Machine};
 use crate::worker::core::{Context, Feeds, Job, ReceiveError};
 use anyhow::Context as _;
+use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_store::Store;
 use ringfort_wire::GroupId;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Number of waiting groups from which snapshots are built without pauses, because the log grows meanwhile.
@@ -124,7 +125,7 @@ pub(crate) struct Snapshots {
     /// The source of restore permits: each incoming snapshot that is restored as its bytes arrive holds a clone.
     restoring: RestorePermit,
     /// By group, a received snapshot that Raft has neither installed nor rejected. `None` while it is being synced.
-    received: BTreeMap<u16, Option<Received>>,
+    received: OrderedMap<u16, Option<Received>>,
 }
 
 impl Snapshots {
@@ -135,7 +136,7 @@ impl Snapshots {
             building: None,
             spare_piece: Vec::new(),
             restoring: Arc::default(),
-            received: BTreeMap::new(),
+            received: OrderedMap::new(),
         }
     }
 

@@ -5,6 +5,7 @@ mod overload;
 mod read_order;
 
 use super::*;
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::lock::REFUSED_IN_CACHE;
 use ringfort_resp::{Command, Protocol};
 use ringfort_ring::PartitionId;
@@ -15,7 +16,6 @@ use ringfort_wire::frame;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::request::{CONNECTION_SHIFT, CommandBody, Reply, ReplyPart, Request, RequestKind, Status};
 use ringfort_wire::working::Working;
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 /// Larger than one part of a reply, and than the room in a client's output.
@@ -66,7 +66,7 @@ impl Leader {
 
     /// One key in each partition that the node leads.
     fn led_keys(&mut self) -> Vec<String> {
-        let by_partition: BTreeMap<_, _> =
+        let by_partition: OrderedMap<_, _> =
             (0..1000).map(|n| (partition_of(&n.to_string()), n.to_string())).collect();
         let node = self.node();
         let is_led = |p: &PartitionId| node.group(GroupId::of(*p)).unwrap().raft().is_leader();

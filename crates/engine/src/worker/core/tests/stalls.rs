@@ -143,7 +143,7 @@ fn a_follower_stages_a_bounded_amount_behind_a_late_append() {
 #[test]
 fn the_replicas_of_a_group_write_their_snapshots_at_different_sizes() {
     let mut bench = Bench::new();
-    let mut counts = BTreeSet::new();
+    let mut counts = OrderedSet::new();
     for percent in (5..=100).step_by(5) {
         assert!(bench.set((1 << 20) / 20));
         bench.run(1000);

@@ -1,11 +1,11 @@
 //! Wait entries of the WAIT command, which need to know how many followers have the log up to an index.
 
 use super::WaitId;
-use std::collections::BTreeSet;
+use ringfort_ordered::OrderedSet;
 
 #[derive(Debug, Default)]
 pub(super) struct AckWaiters {
-    all: BTreeSet<(u64, WaitId)>,
+    all: OrderedSet<(u64, WaitId)>,
     /// Entries whose follower count has yet to be reported.
     unreported: Vec<(u64, WaitId)>,
     /// The followers' match indexes at the last check, highest first.

@@ -8,8 +8,9 @@
 use crate::shard::Group;
 use crate::shard::machine::PartitionMachine;
 use crate::shard::machine::awaited::{AwaitStep, Reservation};
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_store::{KeyId, ListEnds, Name};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// Time for which a new leader keeps all reservations, µs. The hubs must find it, and register their waiters again.
 const GRACE_US: u64 = 500_000;
@@ -54,11 +55,11 @@ struct WaitedKey {
 /// The marks of one partition, during one leader term.
 #[derive(Debug, Default)]
 pub(super) struct Marks {
-    waited: BTreeMap<KeyId, WaitedKey>,
+    waited: OrderedMap<KeyId, WaitedKey>,
     /// The keys that have lost their last waiter since the last sweep.
-    recent: BTreeSet<KeyId>,
+    recent: OrderedSet<KeyId>,
     /// The steps that are not applied yet.
-    pending: BTreeMap<KeyId, AwaitStep>,
+    pending: OrderedMap<KeyId, AwaitStep>,
     /// Those that this turn has added.
     unlogged: Vec<AwaitStep>,
     /// The others, each with the number of its batch, oldest first.

@@ -3,7 +3,7 @@
 //! The exception is a hub that has let offers expire, whose waiters come last. Otherwise a stalled proxy would delay an
 //! element once for each of its waiters.
 
-use std::collections::BTreeSet;
+use ringfort_ordered::OrderedSet;
 
 /// A waiter's position in the queue. The earliest to block sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,18 +17,18 @@ pub(super) struct QueuePosition {
 #[derive(Debug, Default)]
 struct HubWaiters {
     hub_key: u64,
-    waiting: BTreeSet<QueuePosition>,
-    expired: BTreeSet<QueuePosition>,
+    waiting: OrderedSet<QueuePosition>,
+    expired: OrderedSet<QueuePosition>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct WaitQueue {
     by_hub: Vec<HubWaiters>,
-    offered: BTreeSet<QueuePosition>,
+    offered: OrderedSet<QueuePosition>,
     /// Waiters that have had no answer yet.
-    new: BTreeSet<QueuePosition>,
+    new: OrderedSet<QueuePosition>,
     /// Clients that have only just sent their command, and get no offer until they are [admitted](Self::admit).
-    newcomers: BTreeSet<QueuePosition>,
+    newcomers: OrderedSet<QueuePosition>,
 }
 
 impl WaitQueue {
@@ -83,7 +83,7 @@ impl WaitQueue {
         Some((position, self.new.remove(&position)))
     }
 
-    pub(super) fn take_new(&mut self) -> BTreeSet<QueuePosition> {
+    pub(super) fn take_new(&mut self) -> OrderedSet<QueuePosition> {
         std::mem::take(&mut self.new)
     }
 

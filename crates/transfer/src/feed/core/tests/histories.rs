@@ -1,7 +1,6 @@
 //! Merges random histories of transactions, plain writes and expiries, with restarts of the feed and a cut.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_testing::Rng;
 
 use super::*;
@@ -15,8 +14,8 @@ const KEYS: u64 = 16;
 struct History {
     /// The units of each entry, by partition.
     logs: [Vec<Vec<u8>>; PARTITIONS as usize],
-    versions: BTreeMap<u16, u64>,
-    holders: BTreeMap<u16, u64>,
+    versions: OrderedMap<u16, u64>,
+    holders: OrderedMap<u16, u64>,
     attempts: u64,
 }
 
@@ -62,7 +61,7 @@ impl History {
         let mut held: Vec<_> =
             self.holders.keys().copied().filter(|key| self.holders[key] == number).collect();
         let is_home = attempt.unrun.is_none();
-        let partitions: BTreeSet<_> = held.iter().map(|key| key % USED).collect();
+        let partitions: OrderedSet<_> = held.iter().map(|key| key % USED).collect();
         let unrun = attempt.unrun.get_or_insert_with(|| partitions.into_iter().collect());
         rng.shuffle(unrun);
         let partition = unrun.pop()?;
@@ -88,9 +87,9 @@ impl History {
 
 #[derive(Default)]
 struct Replica {
-    versions: BTreeMap<u16, u64>,
+    versions: OrderedMap<u16, u64>,
     /// The number of the block in which each attempt was seen.
-    blocks: BTreeMap<u64, u64>,
+    blocks: OrderedMap<u64, u64>,
     block: u64,
 }
 

@@ -1,6 +1,6 @@
 //! The choice of nodes, and the end of a stream that none can continue.
 
-use std::collections::BTreeSet;
+use ringfort_ordered::OrderedSet;
 
 use super::*;
 
@@ -13,7 +13,7 @@ fn a_partition_seeks_its_leader_and_shows_as_lag_meanwhile() {
     (1..PARTITIONS).for_each(|partition| fixture.append(partition, &[]));
     let progress = Progress { through: 0, unread_since_ms: None, is_leader: false };
     let asked = [(); 3].map(|()| fixture.answer(0, Answer::Entries { entries: &[], progress }));
-    assert_eq!(BTreeSet::from(asked).len(), 3);
+    assert_eq!(OrderedSet::from(asked).len(), 3);
     assert!(fixture.feed.lag_ms(fixture.now) > 8_000);
     assert_eq!(fixture.answer(0, of_leader(&[], 0)), fixture.answer(0, of_leader(&[], 0)));
     assert_eq!(fixture.feed.lag_ms(fixture.now), 0);

@@ -8,8 +8,9 @@
 //! - The import succeeds only if every primary that is not gone has answered after the end of the hold.
 //! - A deletion passes as an expiry only if one primary has shown the same counters before and after it.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
+
+use ringfort_ordered::OrderedSet;
 
 use super::{Info, PAUSE, POLL, SERVERS_MAX, StreamView, Writes};
 
@@ -28,7 +29,7 @@ pub struct Hold {
     due: Option<Duration>,
     servers: Vec<Held>,
     /// The addresses of the other servers of the set, which have never answered.
-    unreached: BTreeSet<String>,
+    unreached: OrderedSet<String>,
     /// The outcome of the probe after the latest round.
     probed: Option<Option<String>>,
     is_paused: bool,

@@ -1,6 +1,7 @@
 //! What becomes of the source's writes around the cut-over: they are applied, also counted, or only reported as late.
 
-use std::collections::{BTreeMap, VecDeque};
+use ringfort_ordered::OrderedMap;
+use std::collections::VecDeque;
 
 /// Most late writes that are listed.
 const LISTED_MAX: u64 = 20;
@@ -18,7 +19,7 @@ pub struct Writes {
     pub(super) is_counting: bool,
     pub(super) counted: u64,
     /// The deletions that are not judged yet, by the index of their primary, the oldest first.
-    deletions: BTreeMap<usize, VecDeque<Deletion>>,
+    deletions: OrderedMap<usize, VecDeque<Deletion>>,
     late: u64,
     warnings: Vec<String>,
 }

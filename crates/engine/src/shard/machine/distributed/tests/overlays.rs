@@ -289,7 +289,7 @@ fn a_worker_with_too_many_overlays_refuses_more() {
 #[test]
 fn a_try_that_is_abandoned_in_any_slice_leaves_the_earlier_overlay_or_none() {
     let sets = |value: u32| (0..12).map(|n| format!("SET {{b}}{n} {value}")).collect::<Vec<_>>();
-    let mut outcomes = std::collections::BTreeSet::new();
+    let mut outcomes = ringfort_ordered::OrderedSet::new();
     for slices in 0.. {
         let mut p = Partition::in_slices(1).without_follower();
         Series::begin(&mut p, 1, "b").keep_encoded(&mut p, 0, &queued(&sets(1)));

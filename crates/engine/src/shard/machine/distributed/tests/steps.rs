@@ -165,7 +165,7 @@ fn the_digest_covers_holds_waiting_writes_decisions_and_the_fence() {
         p.leader.digest()
     };
     let held = hold(1, "b");
-    let digests = std::collections::BTreeSet::from([
+    let digests = ringfort_ordered::OrderedSet::from([
         digest_after(&[]),
         digest_after(&[&resolve(1)]),
         digest_after(&[&forget(1, true)]),

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::shard::machine::transaction::watch::WATCH_KEYS_MAX;
+use ringfort_ordered::OrderedMap;
 use ringfort_store::Evictor;
-use std::collections::BTreeMap;
 
 const DONE: &str = "*0\r\n";
 
@@ -116,7 +116,7 @@ struct Watcher {
 #[derive(Default)]
 struct Model {
     /// The expiry of each key.
-    keys: BTreeMap<Key, u64>,
+    keys: OrderedMap<Key, u64>,
     watchers: Vec<Watcher>,
 }
 

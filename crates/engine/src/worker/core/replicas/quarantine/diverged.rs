@@ -12,15 +12,15 @@ use crate::log::{Identity, LogError, Recovered, Standing};
 use crate::shard::divergence::Diverged;
 use crate::worker::core::replicas::members::{ReplicaState, classify_replica};
 use crate::worker::core::{Context, Core, Replicas, Storage};
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::map::succession::is_stopped;
 use ringfort_wire::{ClusterMap, GroupId};
-use std::collections::BTreeMap;
 
 /// Checks that a node can run under `map` with its `diverged` replicas, which are replica ids by group id.
 ///
 /// # Errors
 /// The meta group's replica has diverged, or following the map would delete a diverged replica.
-pub fn check_diverged(diverged: &BTreeMap<u16, u64>, map: &ClusterMap) -> Result<(), Diverged> {
+pub fn check_diverged(diverged: &OrderedMap<u16, u64>, map: &ClusterMap) -> Result<(), Diverged> {
     let must_stop = diverged.iter().any(|(&group, &replica)| {
         let identity = Identity { replica, ..Identity::default() };
         group == GroupId::META.0 || classify_replica(map, GroupId(group), &identity) == ReplicaState::Left

@@ -17,16 +17,16 @@ use crate::worker::core::{Context, Job, Replicas, Storage};
 use crate::worker::splits::ChildStep;
 use crate::worker::worker_of;
 use ringfort_cluster::meta::recover::first_index;
+use ringfort_ordered::OrderedMap;
 use ringfort_wire::map::split::CHILD_TERM;
 use ringfort_wire::{ClusterMap, GroupId};
-use std::collections::BTreeMap;
 
 /// The children of one worker that have not released their parents. All ids are group ids.
 #[derive(Debug, Default)]
 pub(super) struct Children {
-    unsaved: BTreeMap<u16, FirstState>,
+    unsaved: OrderedMap<u16, FirstState>,
     /// The others, each with the number of the write that must be durable first.
-    releasing: BTreeMap<u16, u64>,
+    releasing: OrderedMap<u16, u64>,
     /// The number of the write with the records of the founders, until they have been started.
     founding_write: Option<u64>,
     /// The child whose snapshot was requested last.

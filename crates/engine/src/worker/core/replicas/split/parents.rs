@@ -17,8 +17,8 @@ use crate::worker::core::{Context, Job, Replicas, Storage};
 use crate::worker::splits::ChildStep;
 use crate::worker::worker_of;
 use anyhow::Context as _;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_wire::{ClusterMap, GroupId};
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -28,11 +28,11 @@ pub(super) struct Parents {
     /// The number of children of each parent; 0 before the first split.
     factor: u16,
     /// The children that have not released their parent's files.
-    unreleased: BTreeSet<u16>,
+    unreleased: OrderedSet<u16>,
     /// The children that have asked for their state.
-    wanted: BTreeSet<u16>,
+    wanted: OrderedSet<u16>,
     /// The states that have not been sent yet, by child.
-    states: BTreeMap<u16, Box<PartitionMachine>>,
+    states: OrderedMap<u16, Box<PartitionMachine>>,
     /// Set while an [`InheritJob`] is in flight. One at a time bounds the memory of states that nobody wants.
     inheriting: Option<Arc<Waiter>>,
 }
@@ -151,7 +151,7 @@ impl Replicas {
     }
 
     /// The stored ids of the partitions of earlier counts that have files, or whose removal is not durable yet.
-    fn parent_files(&self, cx: &Context, storage: &Storage) -> BTreeSet<u16> {
+    fn parent_files(&self, cx: &Context, storage: &Storage) -> OrderedSet<u16> {
         let log = storage.log();
         let snapshots = storage.snapshots().files().current().map(|(id, _)| id);
         let all = log.group_ids().chain(snapshots).chain(self.lifecycle.removing());
