@@ -183,6 +183,7 @@ fn find_in_word(word: [u8; 8], byte: u8) -> u64 {
 }
 
 /// Whether `byte` occurs in `bytes`.
+#[inline(always)]
 fn has_byte(bytes: &[u8], byte: u8) -> bool {
     let (words, rest) = bytes.as_chunks::<8>();
     words.iter().any(|word| find_in_word(*word, byte) != 0) || rest.contains(&byte)

@@ -364,7 +364,7 @@ impl Header {
         head(kind, self.value_start - self.key_start, body.len() - self.value_start, expires_at_ms)
     }
 
-    #[inline]
+    #[inline(always)]
     fn of(body: &[u8]) -> Self {
         let (key_len, at) = if body[0] & FLAG_LONG_KEY == 0 {
             (usize::from(body[1]), 2)

@@ -123,6 +123,7 @@ impl<'a> Request<'a> {
     ///
     /// # Errors
     /// The body is malformed. The caller should drop the link.
+    #[inline]
     pub fn decode(body: &'a [u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(body, "request");
         let id = r.u64()?;
@@ -213,6 +214,7 @@ impl<'a> Reply<'a> {
     ///
     /// # Errors
     /// The body is malformed. The caller should drop the link.
+    #[inline]
     pub fn decode(body: &'a [u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(body, "reply");
         let id = r.u64()?;

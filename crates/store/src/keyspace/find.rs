@@ -72,8 +72,7 @@ impl Store {
     /// Looks up the record of a key, even if it has expired.
     #[inline]
     pub(crate) fn find(&self, place: KeyPlace, key: &[u8]) -> Option<Record<'_>> {
-        let tables = self.tables(place)?;
-        tables.find(self.databases.table_of(place), place.hash, key).map(|at| tables.record(at))
+        Some(self.tables(place)?.find_record(self.databases.table_of(place), place.hash, key)?.1)
     }
 
     #[inline]
@@ -102,9 +101,9 @@ impl Store {
     #[inline]
     pub(crate) fn touch_at(&mut self, place: KeyPlace, key: &[u8], now_ms: u64) -> Option<RecordPosition> {
         self.count_key(key);
-        let tables = self.tables(place)?;
-        let at = tables.find(self.databases.table_of(place), place.hash, key)?;
-        if tables.record(at).is_expired(now_ms) {
+        let (at, record) =
+            self.tables(place)?.find_record(self.databases.table_of(place), place.hash, key)?;
+        if record.is_expired(now_ms) {
             self.remove_expired(place, key, at, now_ms);
             return None;
         }

@@ -199,11 +199,25 @@ impl SlotTables {
     /// Looks up a key, and returns the position of its record.
     #[inline]
     pub(crate) fn find(&self, slot: usize, hash: u64, key: &[u8]) -> Option<RecordPosition> {
+        Some(self.find_record(slot, hash, key)?.0)
+    }
+
+    /// Like [`Self::find`], and also returns the record, which the lookup had to read anyway.
+    #[inline(always)]
+    pub(crate) fn find_record(
+        &self,
+        slot: usize,
+        hash: u64,
+        key: &[u8],
+    ) -> Option<(RecordPosition, Record<'_>)> {
         self.probe(
             slot,
             hash,
             #[inline(always)]
-            |at| self.record(at).key() == key,
+            |at| {
+                let record = self.record(at);
+                (record.key() == key).then_some((at, record))
+            },
         )
     }
 
@@ -260,7 +274,7 @@ impl SlotTables {
             }
             PrefetchStage::Bucket => {}
             PrefetchStage::Record => {
-                if let Some(at) = self.probe(slot, hash, |_| true)
+                if let Some(at) = self.probe(slot, hash, Some)
                     && at.item & BOXED == 0
                 {
                     self.arena.prefetch_record(Ref::from_number(at.item));
@@ -278,7 +292,7 @@ impl SlotTables {
     /// The first record that the lookup of a hash would compare, without reading its key. It is rarely another key's.
     #[inline]
     pub(crate) fn first_match(&self, slot: usize, hash: u64) -> Option<Record<'_>> {
-        self.probe(slot, hash, |_| true).map(|at| self.record(at))
+        self.probe(slot, hash, |at| Some(self.record(at)))
     }
 
     /// Preallocates an empty slot for `keys` keys, up to the capacity of one segment.
@@ -510,14 +524,9 @@ impl SlotTables {
         true
     }
 
-    /// Probes the cells that may hold a key with this hash, and returns the first that `is_wanted` accepts.
+    /// Probes the cells that may hold a key with this hash, until `accept` returns something for one.
     #[inline(always)]
-    fn probe(
-        &self,
-        slot: usize,
-        hash: u64,
-        is_wanted: impl Fn(RecordPosition) -> bool,
-    ) -> Option<RecordPosition> {
+    fn probe<T>(&self, slot: usize, hash: u64, accept: impl Fn(RecordPosition) -> Option<T>) -> Option<T> {
         let segment = self.slots[slot].segment_of(hash)?;
         let Segment { depth, .. } = self.segments[segment as usize];
         let run = self.run(&self.segments[segment as usize]);
@@ -532,8 +541,8 @@ impl SlotTables {
                     cell: cell as u32,
                     item: bucket.item(cell),
                 };
-                if is_wanted(at) {
-                    return Some(at);
+                if let found @ Some(_) = accept(at) {
+                    return found;
                 }
             }
             if !bucket.overflows() {
