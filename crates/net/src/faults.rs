@@ -130,7 +130,7 @@ pub fn is_disk_full() -> bool {
 }
 
 /// Call before a sync. Blocks for the injected delay, or until that fault ends.
-pub fn hold_sync() {
+pub fn delay_sync() {
     let Some(faults) = FAULTS.get().filter(|faults| faults.is_disk_slow.load(Ordering::Relaxed)) else {
         return;
     };

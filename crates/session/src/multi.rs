@@ -278,7 +278,7 @@ impl Session {
         if matches!(answer, Answer::Copied(CROSSES_SLOTS)) && multi.slots() != Slots::Many {
             multi.distribute();
             self.pending.insert(ticket, Pending::Exec(multi));
-            return self.hold_cross_slot(ticket);
+            return self.schedule_cross_slot(ticket);
         }
         self.executing_bytes -= multi.held_bytes;
         let without_lists = multi

@@ -233,7 +233,7 @@ impl Store {
 
     /// Remembers where a rollback returns to.
     #[inline]
-    pub(crate) fn hold_effects(&mut self) {
+    pub(crate) fn mark_effects(&mut self) {
         if let Some(log) = &mut self.effects {
             log.undo_lens = (log.bytes.len(), log.deferred.len());
         }

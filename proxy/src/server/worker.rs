@@ -145,7 +145,7 @@ impl ProxyWorker {
     pub fn forget_local_node(&self) {
         self.worker.local_node.take();
         self.worker.local_link.take();
-        self.worker.hold_wanted_links();
+        self.worker.keep_wanted_links();
     }
 
     /// Reads from the clients that are ready, and returns the time for the core's turn.
@@ -307,7 +307,7 @@ impl Worker {
         let touched = self.core.borrow_mut().take_touched();
         self.clients.send(touched.into_iter().map(|id| id.0), ());
         if self.core.borrow_mut().take_links_changed() {
-            self.hold_wanted_links();
+            self.keep_wanted_links();
         }
         for (meta_request, write) in self.core.borrow_mut().take_meta_requests() {
             tokio::task::spawn_local(Rc::clone(self).run_meta_request(meta_request, write));
@@ -321,7 +321,7 @@ impl Worker {
     }
 
     /// Opens the links that the core wants, and closes the others.
-    fn hold_wanted_links(self: &Rc<Self>) {
+    fn keep_wanted_links(self: &Rc<Self>) {
         let is_local = |wanted: &WantedLink| self.local_node.borrow().as_ref() == Some(&wanted.node);
         let (local, others): (Vec<_>, Vec<_>) =
             self.core.borrow().wanted_links().into_iter().partition(is_local);

@@ -207,16 +207,19 @@ impl World {
         let mut holds = Vec::new();
         for (set, members) in self.members.iter().enumerate() {
             let servers = members.iter().map(|(server, info)| (ADDRESSES[*server].to_owned(), info.clone()));
-            holds.push((set, Hold::new(self.now, set, servers.collect(), self.plan == Plan::Pause, true)));
+            holds.push((
+                set,
+                SourcePause::new(self.now, set, servers.collect(), self.plan == Plan::Pause, true),
+            ));
         }
         while let Some((set, mut hold)) = holds.pop() {
             ensure!(self.now < TIME_MAX, "the hold does not end");
             match hold.step(self.now, Some(end), &self.sets[set].stream, &mut self.writes) {
                 Err(_) => return Ok(Outcome::Unknown),
                 Ok(None) => continue,
-                Ok(Some(HoldAction::Wait)) => self.pass(POLL / 2),
-                Ok(Some(HoldAction::Round)) => self.round(set, &mut hold),
-                Ok(Some(HoldAction::Probe(addresses))) => {
+                Ok(Some(PauseAction::Wait)) => self.pass(POLL / 2),
+                Ok(Some(PauseAction::Round)) => self.round(set, &mut hold),
+                Ok(Some(PauseAction::Probe(addresses))) => {
                     hold.handle_probe(
                         addresses.into_iter().find(|it| !self.sets[set].servers[index_of(it)].is_down),
                     );
@@ -231,7 +234,7 @@ impl World {
         Ok(Outcome::Succeeded)
     }
 
-    fn round(&mut self, set: usize, hold: &mut Hold) {
+    fn round(&mut self, set: usize, hold: &mut SourcePause) {
         for address in
             hold.take_new_addresses(&self.sets[set].stream, ADDRESSES.map(String::from).into(), |_| false)
         {

@@ -283,7 +283,7 @@ impl DiskFile for FsFile {
         if self.is_in_memory {
             return Ok(());
         }
-        faults::hold_sync();
+        faults::delay_sync();
         note_sync("sync", &self.path, || self.file.sync_data()).at("sync", &self.path)
     }
 

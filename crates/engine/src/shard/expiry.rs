@@ -62,7 +62,7 @@ pub(super) struct Deletions {
     /// The `Expire` operations, or the return of the time; there may be none.
     pub(super) builder: EntryBuilder,
     /// Whether the queued writes must wait for a later entry.
-    pub(super) holds_writes: bool,
+    pub(super) delays_writes: bool,
 }
 
 impl Expiry {
@@ -115,16 +115,16 @@ impl Expiry {
             return None;
         };
         let builder = self.search(cx, memory, now_ms, change);
-        let holds_writes =
+        let delays_writes =
             cx.writes.queue.front().is_some_and(|writes| self.must_wait(cx, memory, writes, now_ms, change));
-        self.held_at = holds_writes.then(|| cx.raft.applied_index());
-        Some(Deletions { builder, holds_writes })
+        self.held_at = delays_writes.then(|| cx.raft.applied_index());
+        Some(Deletions { builder, delays_writes })
     }
 
     /// Makes the queued writes wait, and lets the operations of `builder` go alone.
-    fn hold_writes_behind(&mut self, cx: &Context, builder: EntryBuilder) -> Deletions {
+    fn delay_writes_behind(&mut self, cx: &Context, builder: EntryBuilder) -> Deletions {
         self.held_at = Some(cx.raft.applied_index());
-        Deletions { builder, holds_writes: true }
+        Deletions { builder, delays_writes: true }
     }
 
     /// Whether a search is possible now. It would find the keys of a batch in flight again, and must not see a partly
@@ -236,7 +236,7 @@ impl Expiry {
             let op = Op { kind: OpKind::TimeReturn, database: 0, session: 0, seq: 0, acked: 0, body: &[] };
             builder.push(&op);
         }
-        Some(self.hold_writes_behind(cx, builder))
+        Some(self.delay_writes_behind(cx, builder))
     }
 }
 

@@ -139,7 +139,7 @@ impl Long {
 
     /// Whether an entry that is committed now must wait.
     #[inline]
-    pub(super) fn holds_entries(&self) -> bool {
+    pub(super) fn delays_entries(&self) -> bool {
         !self.backlog.is_empty() || self.is_keyspace_read() || self.is_trying()
     }
 
@@ -207,7 +207,7 @@ impl Group {
     }
 
     /// Adds a committed entry to the backlog.
-    pub(super) fn hold_entry(&mut self, entry: &LogEntry) {
+    pub(super) fn delay_entry(&mut self, entry: &LogEntry) {
         self.time_held_entry(entry.index);
         self.cx.long.hold(entry.clone());
     }

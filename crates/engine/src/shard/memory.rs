@@ -164,7 +164,7 @@ impl Memory {
 
     /// Whether the oldest queued writes wait for room or for the window.
     #[inline]
-    pub(super) fn holds_writes(&self) -> bool {
+    pub(super) fn delays_writes(&self) -> bool {
         self.admission.is_held
     }
 

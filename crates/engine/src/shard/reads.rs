@@ -31,7 +31,7 @@ use super::machine::{PartitionMachine, ReadOutcome};
 use super::scripts::ScriptMonitor;
 use super::{Access, Context, Group, Machine, Origin, Ports, Submission};
 use crate::clock::Now;
-use order::{Connection, WaitingConnections, holds_later_reads};
+use order::{Connection, WaitingConnections, delays_later_reads};
 use ringfort_ordered::OrderedSet;
 use ringfort_resp::Command;
 use ringfort_store::Task;
@@ -523,7 +523,7 @@ impl Reads {
             if is_over {
                 self.waiting_bytes -= read.body.len();
             } else {
-                self.connections.add(read.origin, holds_later_reads(cx, &read));
+                self.connections.add(read.origin, delays_later_reads(cx, &read));
                 self.waiting.push_back(read);
             }
         }

@@ -38,7 +38,7 @@ impl Unpersisted {
         for message in cx.raft.take_messages() {
             // Votes and acknowledgements wait for the disk, or a crash could undo what they promise. A heartbeat
             // response promises only its term.
-            if round.holds_messages && !(is_term_durable && message.is_heartbeat_response()) {
+            if round.delays_messages && !(is_term_durable && message.is_heartbeat_response()) {
                 self.messages.push_back((round.number, message));
             } else if let Some(node) = cx.replicas.node_of(message.to()) {
                 ports.send(cx.id, cx.incarnation, node, &message);
@@ -129,7 +129,7 @@ impl Group {
     }
 
     /// Whether messages wait for [`Group::persisted`]. If none does, a round with nothing for the log needs no such call.
-    pub(crate) fn holds_messages(&self) -> bool {
+    pub(crate) fn delays_messages(&self) -> bool {
         !self.unpersisted.messages.is_empty()
     }
 
@@ -158,11 +158,11 @@ impl Group {
     /// Moves a partition's taken entries to its empty backlog. Returns whether it did. [`Group::apply_taken`] must still follow.
     #[cold]
     pub(crate) fn postpone_taken(&mut self) -> bool {
-        if self.cx.store().is_none() || self.cx.long.holds_entries() || self.taken.committed.is_empty() {
+        if self.cx.store().is_none() || self.cx.long.delays_entries() || self.taken.committed.is_empty() {
             return false;
         }
         let committed = std::mem::take(&mut self.taken.committed);
-        committed.iter().for_each(|entry| self.hold_entry(entry));
+        committed.iter().for_each(|entry| self.delay_entry(entry));
         self.cx.raft.keep_cached(&committed);
         true
     }
@@ -174,7 +174,7 @@ impl Group {
     pub(crate) fn apply_taken(&mut self, ports: &mut impl Ports) -> Result<(), ApplyError> {
         let committed = std::mem::take(&mut self.taken.committed);
         self.apply(&committed, ports)?;
-        if self.cx.long.holds_entries() {
+        if self.cx.long.delays_entries() {
             self.cx.raft.keep_cached(&committed);
         }
         // A ReadIndex round that a quorum confirmed also renews the lease.
@@ -196,7 +196,7 @@ impl Group {
             self.cx.send(message, ports);
             self.unpersisted.messages.pop_front();
         }
-        if KEPT_LEN < self.unpersisted.messages.capacity() && !self.holds_messages() {
+        if KEPT_LEN < self.unpersisted.messages.capacity() && !self.delays_messages() {
             self.unpersisted.messages.shrink_to(KEPT_LEN);
         }
         if let Some(acknowledgement) = self.cx.raft.persisted(number)

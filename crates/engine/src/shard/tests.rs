@@ -141,7 +141,7 @@ struct Trio {
     /// Replicas that cannot append entries, as if their disk were full.
     full: Vec<u64>,
     /// Whether queued writes stay in their queues.
-    holds_writes: bool,
+    delays_writes: bool,
     /// Whether replica 1's log writes stay pending. Their round numbers collect in `unpersisted`.
     has_slow_disk: bool,
     unpersisted: Vec<u64>,
@@ -175,7 +175,7 @@ impl Trio {
             now: Now { boot_us: 1_000_000, wall_ms: 1_000_000 },
             cut: Vec::new(),
             full: Vec::new(),
-            holds_writes: false,
+            delays_writes: false,
             has_slow_disk: false,
             unpersisted: Vec::new(),
             budgets: Vec::new(),
@@ -217,7 +217,7 @@ impl Trio {
         loop {
             let mut is_idle = true;
             for (n, (group, ports)) in self.groups.iter_mut().zip(&mut self.ports).enumerate() {
-                if !self.holds_writes {
+                if !self.delays_writes {
                     group.propose(self.now, ports);
                 }
                 while let Some((number, work)) = group.take_ready(ports) {

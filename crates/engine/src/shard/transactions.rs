@@ -99,7 +99,7 @@ impl Transactions {
     }
 
     /// Holds a step back if it is a `Commit`, and a backup has paused those. Returns whether it did.
-    pub(super) fn holds_back(&mut self, step: &Submission<'_>) -> bool {
+    pub(super) fn delays(&mut self, step: &Submission<'_>) -> bool {
         self.pause.as_mut().is_some_and(|pause| pause.keep(step))
     }
 

@@ -96,7 +96,7 @@ impl Group {
         }
         // The steps that end a hold must not be turned away because of writes that may be waiting for that hold.
         let ends_hold = ends_hold(kind, s.body);
-        if ends_hold && self.transactions.holds_back(&s) {
+        if ends_hold && self.transactions.delays(&s) {
             return;
         }
         if let Some(busy) =
@@ -164,7 +164,7 @@ impl Group {
             return self.sealing.has_work(&self.cx);
         }
         (!self.cx.writes.queue.is_empty()
-            && (!self.expiry.are_writes_held(&self.cx) && !self.memory.holds_writes()
+            && (!self.expiry.are_writes_held(&self.cx) && !self.memory.delays_writes()
                 || self.cx.writes.may_have_overtaking_steps())
             || self.expiry.has_search_to_do(&self.cx)
             || self.memory.has_keys_to_examine(&self.cx))
@@ -183,7 +183,7 @@ impl Group {
         // Behind a long command, a write that is not yet in the log can still be refused.
         let is_distant = self.cx.times.are_commits_slow()
             && !self.cx.writes.queue.is_empty()
-            && !self.cx.long.holds_entries();
+            && !self.cx.long.delays_entries();
         (is_distant || self.cx.writes.has_queued_acceptable_write())
             && self.cx.writes.inflight.len() < INFLIGHT_FACTOR * usual
             && self.cx.writes.growth_in_flight()
@@ -291,9 +291,9 @@ impl Group {
             let batch = self.memory.take_writes(&mut self.cx, 0, &mut change)?;
             return Some((batch, change));
         };
-        let Deletions { mut builder, holds_writes } = deletions;
+        let Deletions { mut builder, delays_writes } = deletions;
         let Self { cx, memory, .. } = self;
-        let writes = if holds_writes { None } else { memory.take_writes(cx, builder.len(), &mut change) };
+        let writes = if delays_writes { None } else { memory.take_writes(cx, builder.len(), &mut change) };
         if builder.is_empty() {
             return Some((writes?, change));
         }
@@ -318,9 +318,9 @@ impl Group {
         self.cx.long.turns.begin();
         for entry in entries {
             // Once one entry is held, all later ones must queue behind it.
-            match !self.cx.long.holds_entries() && self.apply_entry(entry, ports)? {
+            match !self.cx.long.delays_entries() && self.apply_entry(entry, ports)? {
                 true => applied = Some(entry.index),
-                false => self.hold_entry(entry),
+                false => self.delay_entry(entry),
             }
         }
         applied.into_iter().for_each(|index| self.cx.raft.applied(index));

@@ -306,7 +306,7 @@ impl LinkReplies {
     /// Whether read `id` of a group has to wait for another read of its connection.
     #[inline]
     pub(super) fn has_delayed_read(&self, id: u64, group: GroupId) -> bool {
-        self.delayed.holds_up(id, group)
+        self.delayed.delays(id, group)
     }
 
     /// The groups in which a connection has a read that is parked, takes long or has a large reply.

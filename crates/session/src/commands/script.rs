@@ -396,7 +396,7 @@ impl Session {
             Progress::CrossesSlots => {
                 self.remember_cross_slot(&job);
                 self.keep_job(ticket, job);
-                return self.hold_cross_slot(ticket);
+                return self.schedule_cross_slot(ticket);
             }
             Progress::Passes => {
                 return match job.monitor_line {

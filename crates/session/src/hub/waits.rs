@@ -219,7 +219,7 @@ impl Hub {
                     session.release_pushes();
                     // As in Redis, the reply comes before the invalidations that the command itself causes.
                     if waiter.claim.is_some() {
-                        session.hold_pushes_for(waiter.caller.ticket);
+                        session.delay_pushes_for(waiter.caller.ticket);
                         at_us = at_us.min(self.now_us + INVALIDATION_DELAY_US);
                     }
                 }

@@ -263,8 +263,7 @@ impl Session {
             other => matches!(other, Dispatch::MetaRequest(_, MetaChange::Functions(_))),
         };
         let needs_order = !self.multi.is_open() && needs_order(&dispatch, args, host);
-        let is_behind_publisher =
-            self.publishers.holds_back(&dispatch, self.multi.transaction(), &self.replies);
+        let is_behind_publisher = self.publishers.delays(&dispatch, self.multi.transaction(), &self.replies);
         let must_wait = if self.connection.joins_batch(&dispatch, &self.multi) {
             self.connection.order.end_run();
             // The reply to a piece is consumed at once, and so could not be taken back.

@@ -165,7 +165,7 @@ impl Session {
                 sequence_counter.sequence_number(message);
             }
             self.add_hub_op(ticket, hub_op);
-            self.hold_pushes(ticket);
+            self.delay_pushes(ticket);
             if !is_silent {
                 self.replies.write_raw(|out| out.extend_from_slice(&reply[offset..end_before(i + 1)]));
             }

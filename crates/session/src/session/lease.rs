@@ -76,7 +76,7 @@ impl Session {
 
     /// Holds back the output if there is no lease. Call it before a message is pushed.
     #[inline]
-    pub(crate) fn hold_output_without_lease(&mut self) {
+    pub(crate) fn delay_output_without_lease(&mut self) {
         if self.awaits_lease() {
             self.is_output_held = true;
         }

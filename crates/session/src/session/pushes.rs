@@ -25,7 +25,7 @@ pub(crate) struct Pushes {
 
 impl Pushes {
     /// Makes the following pushes wait for the reply to `ticket`.
-    fn hold_for(&mut self, ticket: Ticket) {
+    fn delay_for(&mut self, ticket: Ticket) {
         if self.held.back().is_none_or(|(last, _)| *last < ticket) {
             self.held.push_back((ticket, Vec::new()));
         }
@@ -65,7 +65,7 @@ impl Session {
         self.buffers = Buffers::Used;
         self.disconnect_if_slow(bytes);
         if !self.connection.clients.has_lease() && self.has_pubsub_limit() {
-            self.hold_output_without_lease();
+            self.delay_output_without_lease();
         }
         self.ending.is_open()
     }
@@ -117,9 +117,9 @@ impl Session {
 
     /// Holds pushes back until the reply for the ticket `last` is in the output, because a push must not land in the
     /// middle of an EXEC's array.
-    pub(crate) fn hold_pushes(&mut self, last: Ticket) {
+    pub(crate) fn delay_pushes(&mut self, last: Ticket) {
         self.pushes.exec_end = Some(last);
-        self.pushes.hold_for(last);
+        self.pushes.delay_for(last);
         // Stop decoding, or a pipeline of transactions could hold the pushes back for ever.
         self.awaited.begin(last);
     }
@@ -127,15 +127,15 @@ impl Session {
     /// Holds the next message back if the client has a PUBLISH in flight. It may be the client's own, which follows the
     /// reply since Redis 7.2.
     #[inline]
-    pub(crate) fn hold_behind_publication(&mut self) {
+    pub(crate) fn delay_behind_publication(&mut self) {
         if let Some(ticket) = self.hub_ops.await_publication(&self.replies, &mut self.awaited) {
-            self.pushes.hold_for(ticket);
+            self.pushes.delay_for(ticket);
         }
     }
 
     /// Holds pushes back until the blocking command with this ticket is answered, or until [`Session::release_pushes`].
-    pub(crate) fn hold_pushes_for(&mut self, blocked: Ticket) {
-        self.pushes.hold_for(blocked);
+    pub(crate) fn delay_pushes_for(&mut self, blocked: Ticket) {
+        self.pushes.delay_for(blocked);
     }
 
     /// Sends all held pushes. The client must be blocked, so that none of them waits for an earlier reply.
@@ -235,11 +235,11 @@ impl Session {
         if let Some(Due::Finish(exec, ..)) = self.due
             && self.replies.is_next(exec)
         {
-            self.hold_pushes(exec);
+            self.delay_pushes(exec);
         }
         // The names of keys need the user's rights. A flush of the cache does not, and must not wait.
         if !keys.is_empty() {
-            self.hold_output_without_lease();
+            self.delay_output_without_lease();
         }
         self.push(&[head, if keys.is_empty() { nil } else { keys }].concat());
     }

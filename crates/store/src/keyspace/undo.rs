@@ -79,7 +79,7 @@ impl Store {
         self.undo.database = self.database;
         self.refusal.set(None);
         self.changes.hold();
-        self.hold_effects();
+        self.mark_effects();
     }
 
     /// Whether the undo log is open, which it also is during a rollback.

@@ -7,7 +7,7 @@
 //! - `plan` collects transactions into batches, and `ListEnds` spares their moves between lists a round trip each.
 //! - `Steps` drops what an earlier process has applied.
 //! - `AppendOnlyReader` takes the same commands from an append-only file.
-//! - `CutOver` and `Hold` decide when the cluster takes over, and whether it then has every write.
+//! - `CutOver` and `SourcePause` decide when the cluster takes over, and whether it then has every write.
 
 mod append_only;
 mod batches;

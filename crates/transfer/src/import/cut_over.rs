@@ -14,7 +14,7 @@ use super::live::{Live, MOMENT, uptime};
 use super::members::{Members, unavailable};
 use super::pool::Pool;
 use super::site_switch::{self, FirstSite};
-use super::{hold, verify};
+use super::{source_pause, verify};
 use crate::checks::{KeyCounts, LAST_LOOK, Omission, Omissions, Sample};
 use crate::import::core::cut_over::{Action, Answer, CutOver, PAUSE, Plan, Refusal, View};
 
@@ -59,7 +59,7 @@ pub(super) fn run<'a>(live: &'a Live<'a>, plan: Plan) -> anyhow::Result<()> {
         live.progress
             .warn("Sentinel will take the paused servers for down and may fail over; they all stay paused");
     }
-    hold::run(live, sets, paused_at.is_some(), || promote(live, paused_at, live.args.hold, omissions))
+    source_pause::run(live, sets, paused_at.is_some(), || promote(live, paused_at, live.args.hold, omissions))
 }
 
 /// Lets clients write, and says so. The source stays paused for `hold_s` seconds.

@@ -38,7 +38,7 @@ pub(crate) struct Round {
     /// Whether the hard state has a new term or vote, and not only a new commit index.
     pub(crate) changes_term_or_vote: bool,
     /// Whether the round's messages must wait until it is durable.
-    pub(crate) holds_messages: bool,
+    pub(crate) delays_messages: bool,
 }
 
 /// What earlier rounds have returned to the caller.
@@ -201,7 +201,7 @@ impl Raft {
             );
         }
         // A leader may replicate while it writes. Any other replica's messages promise what is on its disk.
-        let holds_messages = !self.is_leader();
+        let delays_messages = !self.is_leader();
         self.is_waiting = !self.is_leader();
         if self.is_stuck() && self.is_leader() {
             // Step down so that another replica can lead. This one has applied no entry of its term, so it has answered
@@ -209,7 +209,7 @@ impl Raft {
             self.engine.become_follower(role_state.term, raft::INVALID_ID);
         }
         self.set_timeout();
-        Some(Round { number, snapshot, entries_len, hard_state, changes_term_or_vote, holds_messages })
+        Some(Round { number, snapshot, entries_len, hard_state, changes_term_or_vote, delays_messages })
     }
 
     /// Takes the committed entries without a full round, if they are cached and there is no other work. Returns whether

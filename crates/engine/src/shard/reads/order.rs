@@ -42,9 +42,9 @@ impl Connection {
 pub(super) struct WaitingConnections(OrderedMap<Connection, bool>);
 
 impl WaitingConnections {
-    pub(super) fn add(&mut self, origin: Origin, holds_later_reads: bool) {
+    pub(super) fn add(&mut self, origin: Origin, delays_later_reads: bool) {
         if let Some(connection) = Connection::of(origin) {
-            *self.0.entry(connection).or_default() |= holds_later_reads;
+            *self.0.entry(connection).or_default() |= delays_later_reads;
         }
     }
 
@@ -91,6 +91,6 @@ impl Reads {
 ///
 /// A read that waits for a write of its session does not. Later reads wait for that write themselves, unless the
 /// proxy has given it up. In that case the write may never arrive, and the proxy has resent this read.
-pub(super) fn holds_later_reads(cx: &Context, read: &WaitingRead) -> bool {
+pub(super) fn delays_later_reads(cx: &Context, read: &WaitingRead) -> bool {
     cx.partition().is_some_and(|machine| machine.is_applied(read.session, read.seq))
 }

@@ -48,7 +48,7 @@ fn a_read_waits_for_one_entry_though_fields_go_on_expiring() {
     trio.tick(1);
     trio.count_fields(1);
     trio.groups[0].propose(trio.now, &mut trio.ports[0]);
-    trio.holds_writes = true;
+    trio.delays_writes = true;
     trio.tick(1);
     assert_eq!(trio.answers(1), [":90"]);
 }

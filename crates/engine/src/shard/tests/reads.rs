@@ -118,10 +118,10 @@ fn a_read_waits_for_its_clients_write_wherever_the_log_puts_it() {
     trio.read(1, 2, b"k");
     // A membership change is proposed before the write, and takes the log index that the write would have had.
     trio.groups[0].cx.raft.change(&Change::AddLearner(4), 2).unwrap();
-    trio.holds_writes = true;
+    trio.delays_writes = true;
     trio.tick(5);
     assert_eq!(trio.answers(2), [] as [&str; 0], "the write is not in the log yet");
-    trio.holds_writes = false;
+    trio.delays_writes = false;
     trio.tick(2);
     assert_eq!(trio.answers(2), ["$1\r\nv"]);
 }

@@ -32,7 +32,7 @@ impl Raft {
         let (mut ready, mut committed) = (Ready::default(), Committed::new());
         let round = self.take_round(&mut committed, &mut ready.reads)?;
         ready.committed = committed.into_vec();
-        match round.holds_messages {
+        match round.delays_messages {
             true => ready.persisted_messages.extend(self.take_messages()),
             false => ready.messages.extend(self.take_messages()),
         }

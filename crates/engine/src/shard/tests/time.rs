@@ -126,7 +126,7 @@ fn a_deletion_from_before_the_return_spares_later_fields() {
     trio.send_text(1, "HSETEX h EX 60 FIELDS 1 new v");
     let read = Submission { is_after_queued: false, ..Trio::submission(1, &[]) };
     let body = command("HLEN h");
-    trio.holds_writes = true;
+    trio.delays_writes = true;
     trio.groups[0].read(
         Submission { body: &body, ..read },
         trio.now,
@@ -135,7 +135,7 @@ fn a_deletion_from_before_the_return_spares_later_fields() {
     );
     trio.settle();
     trio.now.wall_ms -= DAY_MS;
-    trio.holds_writes = false;
+    trio.delays_writes = false;
     trio.settle();
     assert_eq!(trio.answers(1), [":2"]);
 }

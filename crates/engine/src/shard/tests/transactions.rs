@@ -188,11 +188,11 @@ fn an_idle_partition_refuses_what_waits_for_a_stuck_hold() {
 #[test]
 fn a_step_that_ends_a_hold_passes_a_full_queue() {
     let mut trio = Trio::with_a_hold();
-    (trio.holds_writes, trio.groups[0].cx.limits.queue_bytes) = (true, 100);
+    (trio.delays_writes, trio.groups[0].cx.limits.queue_bytes) = (true, 100);
     trio.log(1, 1, &command(&format!("SET b {}", "x".repeat(60))));
     trio.log(1, 2, &hold(2, "f"));
     trio.log(1, 3, &release(1, ALL_HOLDS));
-    trio.holds_writes = false;
+    trio.delays_writes = false;
     trio.settle();
     assert_eq!([1, 2, 3].map(|id| trio.answers(id)), [["+OK"], ["Busy"], ["K"]]);
 }
@@ -200,12 +200,12 @@ fn a_step_that_ends_a_hold_passes_a_full_queue() {
 #[test]
 fn a_step_that_ends_a_hold_keeps_no_oversized_write_out() {
     let mut trio = Trio::with_a_hold();
-    (trio.holds_writes, trio.groups[0].cx.limits.queue_bytes) = (true, 100);
+    (trio.delays_writes, trio.groups[0].cx.limits.queue_bytes) = (true, 100);
     let oversized = command(&format!("SET b {}", "x".repeat(200)));
     trio.log(1, 1, &release(1, ALL_HOLDS));
     trio.log(1, 2, &oversized);
     trio.log(1, 3, &oversized);
-    trio.holds_writes = false;
+    trio.delays_writes = false;
     trio.settle();
     assert_eq!([1, 2, 3].map(|id| trio.answers(id)), [["K"], ["+OK"], ["Busy"]]);
 }

@@ -200,7 +200,7 @@ impl Transactions {
 /// Whether a `Try` may start. A new leader may not have applied the hold yet, and a long read may depend on the layout
 /// of the keys, which a rollback does not restore.
 fn can_try(cx: &mut Context) -> bool {
-    cx.is_lease_usable() && !cx.long.holds_entries() && cx.long.turns.may_start_script && !cx.is_sealed()
+    cx.is_lease_usable() && !cx.long.delays_entries() && cx.long.turns.may_start_script && !cx.is_sealed()
 }
 
 /// Runs one slice of the long `Try`. Returns whether it has ended.

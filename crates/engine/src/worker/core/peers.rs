@@ -144,8 +144,8 @@ impl Core {
 
     /// Like [`Self::send_raft_output`], without the frames that are meant for a second connection.
     pub fn send_ordinary_output(&mut self, mut send: impl FnMut(&NodeId, u16, &[u8])) {
-        let holds_answers = self.cx.time.holds_answers();
-        self.cx.ports.peers.flush(holds_answers, &mut send);
+        let delays_answers = self.cx.time.delays_answers();
+        self.cx.ports.peers.flush(delays_answers, &mut send);
     }
 
     /// Lets `send` take the frames for the second connections. It returns the bytes that it has taken and not yet sent.

@@ -62,15 +62,15 @@ impl Peers {
         }
     }
 
-    /// Passes the frames for each worker of each node to `send`. With `holds_answers`, skips nodes for which there are
+    /// Passes the frames for each worker of each node to `send`. With `delays_answers`, skips nodes for which there are
     /// only answers to heartbeats.
     pub(in crate::worker) fn flush(
         &mut self,
-        holds_answers: bool,
+        delays_answers: bool,
         mut send: impl FnMut(&NodeId, u16, &[u8]),
     ) {
         for (node, peer) in &mut self.nodes {
-            if holds_answers && !peer.is_urgent {
+            if delays_answers && !peer.is_urgent {
                 continue;
             }
             peer.is_urgent = false;

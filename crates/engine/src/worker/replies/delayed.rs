@@ -37,7 +37,7 @@ impl DelayedReads {
 
     /// Whether a read other than `id` has the same connection and group.
     #[inline]
-    pub(super) fn holds_up(&self, id: u64, group: GroupId) -> bool {
+    pub(super) fn delays(&self, id: u64, group: GroupId) -> bool {
         let Some(connection) = connection_of(id).filter(|_| !self.groups.is_empty()) else { return false };
         self.of(connection).any(|(other, other_group)| other != id && other_group == group)
     }

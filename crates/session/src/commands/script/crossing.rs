@@ -104,7 +104,7 @@ impl Session {
     }
 
     /// Schedules a command that has crossed slots. The command must be in `pending`, with [`Slots::Many`].
-    pub(crate) fn hold_cross_slot(&mut self, ticket: Ticket) {
+    pub(crate) fn schedule_cross_slot(&mut self, ticket: Ticket) {
         self.cross_slot.tickets.insert(ticket);
         self.follow_cross_slot();
     }

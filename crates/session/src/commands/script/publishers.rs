@@ -54,7 +54,7 @@ impl Publishers {
 
     /// Whether a command must wait for an earlier one that may publish.
     #[inline]
-    pub(crate) fn holds_back(
+    pub(crate) fn delays(
         &self,
         dispatch: &Dispatch,
         multi: Option<&Transaction>,

@@ -82,7 +82,7 @@ impl Hub {
                     encode(subscribed, channel, payload, &mut ReplyWriter::new(bytes, session.protocol()));
                     *shared = (SHARED_BYTES <= bytes.len()).then(|| take(bytes).into());
                 }
-                session.hold_behind_publication();
+                session.delay_behind_publication();
                 match shared {
                     Some(bytes) => session.push_shared(bytes),
                     None => session.push(bytes),

@@ -1,7 +1,7 @@
 //! Decides when an import may promote its databases (`docs/internals/following.md`, "The cut-over").
 //!
 //! A [`CutOver`] takes the steps of a [`Plan`]. Its shell carries out one [`Action`] at a time, and returns the
-//! [`Answer`]. [`Writes`] tells the threads that apply the streams what to do meanwhile. From the promotion on, a [`Hold`]
+//! [`Answer`]. [`Writes`] tells the threads that apply the streams what to do meanwhile. From the promotion on, a [`SourcePause`]
 //! looks after each replica set. The shell is in `crates/transfer/src/import/`.
 //!
 //! # Invariants
@@ -9,9 +9,9 @@
 //! - A second site promotes only after the fence is final, or without a source that is lost.
 //! - A cut-over that fails ends its pause, and lets the streams be applied again.
 
-mod hold;
 mod plan;
 mod refusal;
+mod source_pause;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -20,10 +20,10 @@ mod writes;
 use std::time::Duration;
 
 use super::info::Info;
-pub use hold::{Hold, HoldAction, Renewal};
 pub use plan::{Action, Plan};
 use plan::{Limit, Step};
 pub use refusal::Refusal;
+pub use source_pause::{PauseAction, Renewal, SourcePause};
 pub(crate) use stream::SERVERS_MAX;
 pub use stream::{ReplicationIds, StreamView};
 pub use writes::{Deletion, Writes};

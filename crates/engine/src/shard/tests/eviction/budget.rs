@@ -66,7 +66,7 @@ impl Nodes {
                 trio.groups[0].propose(trio.now, &mut trio.ports[0]);
             }
             for trio in &mut self.partitions {
-                trio.holds_writes = true;
+                trio.delays_writes = true;
                 trio.work_off();
             }
             self.peak_bytes = self.peak_bytes.max(self.bytes());

@@ -178,7 +178,7 @@ impl Time {
 
     /// Whether answers to heartbeats are held back until this worker's own next heartbeats.
     #[inline]
-    pub(crate) fn holds_answers(&mut self) -> bool {
+    pub(crate) fn delays_answers(&mut self) -> bool {
         let was_beat = std::mem::take(&mut self.is_beat);
         self.is_idle() && !was_beat
     }

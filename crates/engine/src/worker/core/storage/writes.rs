@@ -37,7 +37,7 @@ impl Storage {
             }
             // The round's votes and acknowledgements stay held until these records are durable.
             self.log_writer.add_round(id, number);
-        } else if group.holds_messages() {
+        } else if group.delays_messages() {
             // The round wrote nothing, so its messages wait only for the group's earlier rounds. Do not tie them to the
             // next write, which may be far off.
             if !self.log_writer.add_round_behind_last(id, number) {

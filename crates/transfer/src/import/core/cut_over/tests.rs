@@ -57,7 +57,7 @@ fn a_promotion_needs_a_lasting_pause_and_no_open_batch() {
 
 /// The number of late writes, unless the hold fails. `renew` gives the answers to a round at a time.
 fn late(
-    mut hold: Hold,
+    mut hold: SourcePause,
     stream: &StreamView,
     mut writes: Writes,
     renew: impl Fn(Duration) -> Vec<Renewal>,
@@ -65,9 +65,9 @@ fn late(
     let mut now = Duration::ZERO;
     while let Some(action) = hold.step(now, Some(PAUSE), stream, &mut writes).ok()? {
         match action {
-            HoldAction::Round => hold.handle_renewals(renew(now), stream, &mut writes),
-            HoldAction::Probe(_) => hold.handle_probe(None),
-            HoldAction::Wait => now += POLL,
+            PauseAction::Round => hold.handle_renewals(renew(now), stream, &mut writes),
+            PauseAction::Probe(_) => hold.handle_probe(None),
+            PauseAction::Wait => now += POLL,
         }
     }
     Some(writes.late())
@@ -75,7 +75,7 @@ fn late(
 
 /// Whether a hold succeeds whose stream shows nothing, and whose primary always gives this `answer`.
 fn is_held(answer: Option<Info>) -> bool {
-    let hold = Hold::new(Duration::ZERO, 0, vec![(String::new(), info(0))], true, false);
+    let hold = SourcePause::new(Duration::ZERO, 0, vec![(String::new(), info(0))], true, false);
     let renew = move |asked_at| vec![Renewal { asked_at, info: answer.clone(), is_down: false }];
     late(hold, &stream(), Writes::default(), renew) == Some(0)
 }
@@ -95,7 +95,7 @@ fn late_deletions(checked: u64, id: &str, answers: [Option<&str>; 2]) -> u64 {
     let parse =
         |text: &str, offset| Info::parse(&format!("{text}\nmaster_repl_offset:{offset}\n# Commandstats"));
     let servers = [PRIMARY, REPLICA].map(|text| (String::new(), parse(text, checked)));
-    let hold = Hold::new(Duration::ZERO, 0, servers.into(), false, false);
+    let hold = SourcePause::new(Duration::ZERO, 0, servers.into(), false, false);
     let mut stream = StreamView { received: 1, applied: 1, ..stream() };
     stream.ids.set(id.to_owned());
     let mut writes = Writes::default();

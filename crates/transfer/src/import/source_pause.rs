@@ -1,4 +1,4 @@
-//! The shell of the [`Hold`]s: a thread for each replica set, with the connections to its servers.
+//! The shell of the [`SourcePause`]s: a thread for each replica set, with the connections to its servers.
 
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::SeqCst;
@@ -18,12 +18,12 @@ use super::members::{Member, Members};
 use super::server::Server;
 use super::way_back::OwnFeeds;
 use crate::import::core::Info;
-use crate::import::core::cut_over::{Hold, HoldAction, PAUSE, POLL, Renewal};
+use crate::import::core::cut_over::{PAUSE, POLL, PauseAction, Renewal, SourcePause};
 
 struct Shell<'a> {
     live: &'a Live<'a>,
     feed: &'a Feed<'a>,
-    core: Hold,
+    core: SourcePause,
     /// In the order of the core's servers.
     servers: Vec<Held<'a>>,
     is_paused: bool,
@@ -36,7 +36,7 @@ struct Held<'a> {
     is_failing: bool,
 }
 
-/// Holds the source during `promote`, and then until the time of `--hold` is over or all its servers have gone.
+/// Keeps the source paused during `promote`, and then until the time of `--hold` is over or all its servers have gone.
 ///
 /// # Errors
 /// `promote` fails, or the source has or may have taken a write.
@@ -88,7 +88,8 @@ impl<'a> Shell<'a> {
                 ((server.address.clone(), info), Held { server, is_failing: false })
             })
             .unzip();
-        let core = Hold::new(uptime(), live.index_of(set.feed), infos, is_paused, set.failover.is_some());
+        let core =
+            SourcePause::new(uptime(), live.index_of(set.feed), infos, is_paused, set.failover.is_some());
         Self { live, feed: set.feed, core, servers, is_paused, own_feeds: OwnFeeds::default() }
     }
 
@@ -99,7 +100,7 @@ impl<'a> Shell<'a> {
             .with_writes(|writes| self.core.step(uptime(), end.get().copied(), &feed.view(), writes))?
         {
             match action {
-                HoldAction::Wait => {
+                PauseAction::Wait => {
                     if let Some(end) = end.get() {
                         let left_s = end.saturating_sub(uptime()).as_secs();
                         let text =
@@ -108,12 +109,12 @@ impl<'a> Shell<'a> {
                     }
                     pause(POLL / 10);
                 }
-                HoldAction::Round => {
+                PauseAction::Round => {
                     self.add_new_servers();
                     self.renew();
                     self.release_followers();
                 }
-                HoldAction::Probe(addresses) => {
+                PauseAction::Probe(addresses) => {
                     let may_run = |address: &String| {
                         !Server::new(&feed.primary.access, address.clone()).refuses_connections()
                     };

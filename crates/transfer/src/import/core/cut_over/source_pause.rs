@@ -1,4 +1,5 @@
-//! The hold: keeps all servers of the source paused while its clients switch, and looks for writes that still reach them.
+//! Keeps all servers of the source paused while its clients switch, which is the time of `--hold`, and looks for writes that
+//! still reach them.
 //!
 //! The stream shows the writes of the followed primary. Each server's counters of commands show the rest: those of a promoted
 //! replica, of a restarted server, and of a stream that cannot be continued.
@@ -21,7 +22,7 @@ const LAST_ANSWERS: Duration = Duration::from_secs(15);
 
 /// The hold of one replica set. All times are uptimes, and a server's index is its place in the order of arrival.
 #[derive(Default)]
-pub struct Hold {
+pub struct SourcePause {
     /// The index of the set's primary among those of the source.
     primary: usize,
     phase: Phase,
@@ -67,13 +68,13 @@ struct Held {
 
 /// What the shell of a hold does next.
 #[derive(Debug, PartialEq, Eq)]
-pub enum HoldAction {
+pub enum PauseAction {
     /// Waits for a moment.
     Wait,
-    /// Connects to the [new addresses](Hold::take_new_addresses), [renews](Hold::handle_renewals) all pauses, and releases
-    /// those of the [unrelated servers](Hold::unrelated) that follow this cluster.
+    /// Connects to the [new addresses](SourcePause::take_new_addresses), [renews](SourcePause::handle_renewals) all pauses, and releases
+    /// those of the [unrelated servers](SourcePause::unrelated) that follow this cluster.
     Round,
-    /// [Looks](Hold::handle_probe) among these addresses for one that does not refuse connections.
+    /// [Looks](SourcePause::handle_probe) among these addresses for one that does not refuse connections.
     Probe(Vec<String>),
 }
 
@@ -87,7 +88,7 @@ pub struct Renewal {
     pub is_down: bool,
 }
 
-impl Hold {
+impl SourcePause {
     /// Starts with the address and the latest INFO of each server, the primary first.
     pub fn new(
         now: Duration,
@@ -122,7 +123,7 @@ impl Hold {
         end: Option<Duration>,
         stream: &StreamView,
         writes: &mut Writes,
-    ) -> anyhow::Result<Option<HoldAction>> {
+    ) -> anyhow::Result<Option<PauseAction>> {
         match self.phase {
             Phase::Holding if end.is_some_and(|end| now >= end || self.are_gone(now)) => {
                 self.phase = Phase::LastAnswers { ended_at: now };
@@ -132,7 +133,7 @@ impl Hold {
                 let probed = self.probed.take();
                 let silent = self.silent_since(ended_at, now).cloned();
                 if silent.is_none() && probed.is_none() {
-                    return Ok(Some(HoldAction::Probe(self.promotable().cloned().collect())));
+                    return Ok(Some(PauseAction::Probe(self.promotable().cloned().collect())));
                 }
                 let Some(address) = silent.or_else(|| probed.flatten()) else {
                     if self.checked_at < ended_at || self.are_gone(now) {
@@ -151,7 +152,7 @@ impl Hold {
             Phase::LastWrites { until }
                 if !stream.needs_copy && stream.applied < self.checked && now < until =>
             {
-                return Ok(Some(HoldAction::Wait));
+                return Ok(Some(PauseAction::Wait));
             }
             Phase::LastWrites { .. } => {
                 self.judge_stream(stream, writes);
@@ -165,7 +166,7 @@ impl Hold {
             Phase::Holding | Phase::LastAnswers { .. } => {}
         }
         self.due = Some(self.due.unwrap_or(now + POLL)).filter(|due| now < *due);
-        Ok(Some(if self.due.is_some() { HoldAction::Wait } else { HoldAction::Round }))
+        Ok(Some(if self.due.is_some() { PauseAction::Wait } else { PauseAction::Round }))
     }
 
     /// The addresses of servers that may have joined or returned. `others` are those that the import remembers, and
