@@ -4,13 +4,13 @@ use super::control::Control;
 use anyhow::Context as _;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_net::access_lease::{LeaseKeeper, LeasedPort};
+use ringfort_net::system::spawn_local;
 use ringfort_resp::level::{FIRST, OLDEST_SERVED};
 use ringfort_ring::NodeId;
 use ringfort_session::access_lease::{AccessReport, Grant, Grants, LeaseRequest, RENEW_US};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::task::spawn_local;
 
 pub(super) struct AccessLeases {
     own: LeaseKeeper,

@@ -3,10 +3,10 @@
 
 use super::control::Control;
 use ringfort_net::current_map::survey;
+use ringfort_net::system::spawn_local;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::task::spawn_local;
 
 /// Pause between two surveys. Nodes that start later need 400 ms for an election, so their map arrives before they
 /// serve.

@@ -14,6 +14,7 @@ use file::EventFile;
 use leaders::LeaderChanges;
 use peers::Peers;
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_net::system::spawn_local;
 use ringfort_net::{EVENTS_PAUSE, EventPublisher, until_next_look};
 use ringfort_session::{Episode, Event, EventKind, journal};
 use ringfort_wire::MetaChange;
@@ -25,7 +26,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, spawn_local};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long a stop waits for the last events to be sent and stored.

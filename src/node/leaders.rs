@@ -3,6 +3,7 @@
 
 use super::control::Control;
 use ringfort_cluster::node_report::NodeState;
+use ringfort_net::system::spawn_local;
 use ringfort_ring::NodeId;
 use ringfort_wire::leads::Leads;
 use ringfort_wire::{ClusterMap, FrameKind, frame};
@@ -17,7 +18,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Queries every other member now, and repeatedly for as long as this node is loading its data.
 pub(super) fn query_while_loading(control: &Rc<Control>, map: &ClusterMap) {
     for member in map.nodes.iter().filter(|member| member.id != control.node) {
-        tokio::task::spawn_local(keep_querying(Rc::clone(control), member.id.clone()));
+        spawn_local(keep_querying(Rc::clone(control), member.id.clone()));
     }
 }
 

@@ -8,6 +8,7 @@ use ringfort_engine::worker::shared::Shared;
 use ringfort_engine::worker::shell::{Inbox, Input};
 use ringfort_net::accept::accept;
 use ringfort_net::stream::ClientSocket;
+use ringfort_net::system::spawn_local;
 use ringfort_net::tls::{self, Tls};
 use ringfort_wire::map::WorkerPorts;
 use std::convert::Infallible;
@@ -17,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
-use tokio::task::{LocalSet, spawn_local};
+use tokio::task::LocalSet;
 
 /// A listening client port.
 pub(super) struct Listener {

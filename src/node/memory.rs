@@ -6,6 +6,7 @@ use ringfort_cluster::memory::{machine_id, unmet_need};
 use ringfort_engine::shard::memory::resident::{Governor, Sample};
 use ringfort_engine::worker::Shared;
 use ringfort_net::process::{MemoryScope, machine_memory, memory_scope};
+use ringfort_net::system::spawn_local;
 use ringfort_wire::map::Machine;
 use ringfort_wire::{ClusterMap, MetaChange, budget};
 use std::rc::Rc;
@@ -68,7 +69,7 @@ pub(super) fn watch_resident(shared: &Arc<Shared>) -> std::io::Result<()> {
 pub(super) fn watch_budget(shared: Arc<Shared>) {
     let Some(memory_bytes) = machine_memory() else { return };
     let mut checked = None;
-    tokio::task::spawn_local(async move {
+    spawn_local(async move {
         while let Some(map) = shared.map() {
             // The share is in flux while replicas move.
             if map.change.is_none() || checked.is_none() {

@@ -4,9 +4,9 @@ use super::control::Control;
 use ringfort_cluster::config::closing_change;
 use ringfort_net::current_map::survey;
 use ringfort_net::meta_request::wait_until_everywhere;
+use ringfort_net::system::spawn_local;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
 /// Longest that the node keeps its clients waiting. Without a majority of the meta group, the tools need its ports.

@@ -10,6 +10,7 @@ use ringfort_engine::worker::shared::LINKS_MAX;
 use ringfort_engine::worker::shell::refusals::STARTING;
 use ringfort_engine::worker::shell::{AcceptedLink, Input};
 use ringfort_net::gate::{self, LevelTooLow, VersionTooOld};
+use ringfort_net::system::spawn_local;
 use ringfort_net::{faults, link, peer};
 use ringfort_resp::level;
 use ringfort_ring::NodeId;
@@ -23,7 +24,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::{AbortHandle, spawn_local};
+use tokio::task::AbortHandle;
 
 /// Time that a new link has to complete its handshake.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);

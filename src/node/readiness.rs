@@ -3,9 +3,9 @@
 use super::control::Control;
 use ringfort_engine::shard::GroupStatus;
 use ringfort_engine::worker::shared::Shared;
+use ringfort_net::system::spawn_local;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::task::spawn_local;
 
 /// Pause between two checks. The workers publish their leaders as often.
 const CHECK_PAUSE: Duration = Duration::from_millis(100);

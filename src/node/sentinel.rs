@@ -28,6 +28,7 @@ use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::worker::shared::Shared;
 use ringfort_net::accept::{self, accept};
 use ringfort_net::stream::{ClientSocket, ClientStream};
+use ringfort_net::system::spawn_local;
 use ringfort_net::tls::Tls;
 use ringfort_session::clients::SentinelRole;
 use ringfort_session::open_files;
@@ -40,7 +41,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio::task::{JoinSet, spawn_local};
+use tokio::task::JoinSet;
 
 /// How often the masters are compared with the leaders. It adds to the time that a client needs for a failover.
 const POLL: Duration = Duration::from_millis(50);

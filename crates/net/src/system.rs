@@ -1,8 +1,10 @@
-//! What a shell takes from the operating system and passes to its core: the time, seeds, and an event loop.
+//! What a shell takes from the operating system and passes to its core: the time, seeds, and an event loop with its tasks.
 
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::io;
+use std::pin::Pin;
 use std::time::Instant;
+use tokio::task::JoinHandle;
 
 pub use crate::platform::boot_time::time_since_boot;
 
@@ -44,4 +46,10 @@ pub fn random() -> u64 {
 /// The system refuses an event queue.
 pub fn runtime() -> io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
+}
+
+/// Calls [`tokio::task::spawn_local`] with a boxed future, so that tokio's code is not compiled again for each type of future.
+pub fn spawn_local<T: 'static>(task: impl Future<Output = T> + 'static) -> JoinHandle<T> {
+    let task: Pin<Box<dyn Future<Output = T>>> = Box::pin(task);
+    tokio::task::spawn_local(task)
 }

@@ -6,6 +6,7 @@ use core::time::Duration;
 use ringfort_net::limit_unacknowledged;
 use ringfort_net::link::{Link, LinkHandler, OutgoingLink, connect_within};
 use ringfort_net::peer::{self, invalid};
+use ringfort_net::system::spawn_local;
 use ringfort_resp::level;
 use ringfort_session::link::LinkId;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
@@ -33,7 +34,7 @@ impl NodeLink {
     pub(super) fn open(worker: Rc<Worker>, wanted: WantedLink) -> Self {
         let outgoing = Rc::new(OutgoingLink::new(KEPT_BYTES));
         let link = Self { peer: wanted.peer.clone(), outgoing: Rc::clone(&outgoing) };
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             outgoing.run(Handler { worker: &worker, wanted }, &worker.read_buffer).await;
         });
         link

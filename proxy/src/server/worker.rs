@@ -10,6 +10,7 @@ use core::time::Duration;
 use ringfort_net::meta_request;
 use ringfort_net::pace::BulkPace;
 use ringfort_net::sockets::Sockets;
+use ringfort_net::system::spawn_local;
 use ringfort_net::turns::Turns;
 use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
@@ -121,7 +122,7 @@ impl ProxyWorker {
         });
         let mut map = worker.shared.maps.subscribe();
         worker.take_map(&mut map);
-        let listener = tokio::task::spawn_local(Rc::clone(&worker).listen(sockets, map.clone(), stopped));
+        let listener = spawn_local(Rc::clone(&worker).listen(sockets, map.clone(), stopped));
         let wakeup = Wakeup { sleep: Box::pin(tokio::time::sleep(Duration::ZERO)), at_us: 0 };
         Self { worker, map, wakeup, listener }
     }
@@ -310,7 +311,7 @@ impl Worker {
             self.keep_wanted_links();
         }
         for (meta_request, write) in self.core.borrow_mut().take_meta_requests() {
-            tokio::task::spawn_local(Rc::clone(self).run_meta_request(meta_request, write));
+            spawn_local(Rc::clone(self).run_meta_request(meta_request, write));
         }
         if self.core.borrow_mut().take_map_wanted() {
             self.shared.map_wanted.notify_one();

@@ -6,6 +6,7 @@
 use super::now_ms;
 use crate::node::control::Control;
 use ringfort_net::link::Link;
+use ringfort_net::system::spawn_local;
 use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use ringfort_session::{Event, EventKind};
@@ -16,7 +17,7 @@ use std::convert::Infallible;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::task::{JoinHandle, spawn_local};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 /// Time between two reports of the condition.

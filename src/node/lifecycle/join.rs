@@ -8,9 +8,9 @@ use ringfort_cluster::folders::FolderState;
 use ringfort_engine::failpoint::{self, Point};
 use ringfort_engine::log::LastStop;
 use ringfort_engine::worker::MetaVote;
+use ringfort_net::system::spawn_local;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
-use tokio::task::spawn_local;
 
 const LOADING: &str = "LOADING Ringfort is starting: it reads its data";
 

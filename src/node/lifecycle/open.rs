@@ -17,6 +17,7 @@ use ringfort_engine::folder::skips;
 use ringfort_engine::worker::core::check_diverged;
 use ringfort_engine::worker::shared::{Links, Shared};
 use ringfort_net::page::Page;
+use ringfort_net::system::spawn_local;
 use ringfort_net::{LeaderContact, ProxyRegistry, http, serve_cluster_queries};
 use ringfort_resp::{Rules, rounding::Rounding};
 use ringfort_session::open_files::CLIENTS_MAX;
@@ -26,7 +27,6 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::task::spawn_local;
 
 /// How often the process's resource usage is sampled.
 const USAGE_INTERVAL: Duration = Duration::from_secs(1);

@@ -13,7 +13,7 @@ use ringfort_engine::worker::core::ReplayFailed;
 use ringfort_engine::worker::shell::Inbox;
 use ringfort_net::Registration;
 use ringfort_net::current_map::survey;
-use ringfort_net::system::{boot_us, random, wall_us};
+use ringfort_net::system::{boot_us, random, spawn_local, wall_us};
 use ringfort_proxy::server::{MapSource, ProxyOptions, Running, TlsOptions, give_map, start_hosted};
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -21,7 +21,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
 /// Longest that the node's proxy waits for the cluster's time. The other nodes may be down.

@@ -8,6 +8,7 @@ use ringfort_cluster::meta::form::NOT_JOINED;
 use ringfort_cluster::meta::replace::can_lose;
 use ringfort_engine::worker::MetaVote;
 use ringfort_net::presence::{Presence, Prober};
+use ringfort_net::system::spawn_local;
 use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, PeerSecret};
@@ -154,7 +155,7 @@ impl Control {
         }
         self.folder.begin_run(&self.shared, &self.place);
         let control = Rc::clone(self);
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             if let Some(map) = control.shared.map() {
                 control.ask_about_folders(&map).await;
             }
@@ -166,7 +167,7 @@ impl Control {
         *self.shared.meta_vote.lock() = vote;
         self.folder.void_note();
         let control = Rc::clone(self);
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             let shared = &control.shared;
             while *shared.meta_vote.lock() != MetaVote::Full {
                 tokio::time::sleep(PROBE_INTERVAL).await;

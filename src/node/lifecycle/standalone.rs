@@ -18,6 +18,7 @@ use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::worker::shell::Inbox;
 use ringfort_net::accept::ACCEPT_PAUSE;
 use ringfort_net::stream::ClientSocket;
+use ringfort_net::system::spawn_local;
 use ringfort_ordered::OrderedMap;
 use ringfort_proxy::server::{Handover, POPS_GRACE, ProxyOptions, Running, start_hosted};
 use ringfort_resp::{ErrorClass, level};
@@ -38,7 +39,7 @@ use std::time::Duration;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
-use tokio::task::{JoinSet, LocalSet, spawn_local};
+use tokio::task::{JoinSet, LocalSet};
 
 /// Time between two checks during the start or the stop. A test suite may wait for a start before each of its tests.
 const POLL: Duration = Duration::from_millis(1);

@@ -5,6 +5,7 @@
 use super::addresses::Table;
 use super::masters::Readiness;
 use crate::node::control::Control;
+use ringfort_net::system::spawn_local;
 use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_wire::{FrameKind, frame};
@@ -12,7 +13,7 @@ use std::cell::Cell;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::task::{JoinHandle, spawn_local};
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 /// Pause between two questions to a node.

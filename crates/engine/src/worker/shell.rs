@@ -31,6 +31,7 @@ use ringfort_net::link::OutgoingLink;
 use ringfort_net::logging::LogDeferral;
 use ringfort_net::pace::BulkPace;
 use ringfort_net::sockets::Sockets;
+use ringfort_net::system::spawn_local;
 use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, MetaAnswer, PeerSecret};
@@ -42,7 +43,7 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use threads::job_thread;
 use tokio::sync::oneshot;
-use tokio::task::{LocalSet, spawn_local};
+use tokio::task::LocalSet;
 
 /// With this variable set to 1, one node acts as under `leave-slow-nodes no`, at any feature level.
 const IGNORE_LOST_TIME: &str = "RINGFORT_IGNORE_LOST_TIME";

@@ -5,12 +5,12 @@
 use super::{LARGE_READ_BYTES, Shell};
 use crate::worker::ports::{LINK_BYTES_KEPT, PEER_BYTES_MAX};
 use ringfort_net::link::{Link, LinkHandler, OutgoingLink};
+use ringfort_net::system::spawn_local;
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Channel, HelloAck};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::task::spawn_local;
 
 /// Most bytes that wait in the kernel. The core takes what the socket has accepted to be on its way.
 const KERNEL_UNSENT_BYTES: u32 = 256 << 10;

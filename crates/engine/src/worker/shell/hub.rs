@@ -3,13 +3,13 @@
 use super::{LARGE_READ_BYTES, READ_BYTES, Shell};
 use crate::clock::Clock as _;
 use ringfort_net::link::{Link, LinkHandler, OutgoingLink};
+use ringfort_net::system::spawn_local;
 use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use ringfort_session::link::LinkId;
 use ringfort_wire::hello::{Channel, HelloAck};
 use std::io;
 use std::rc::Rc;
-use tokio::task::spawn_local;
 
 /// Capacity that an empty buffer keeps, in bytes.
 const KEPT_BYTES: usize = 2 * READ_BYTES;

@@ -8,6 +8,7 @@ use crate::shard::limits::Limits;
 use ringfort_net::link::{DetachedLink, Link};
 use ringfort_net::pace::Pass;
 use ringfort_net::stream;
+use ringfort_net::system::spawn_local;
 use ringfort_wire::hello::Channel;
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -16,7 +17,6 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 use tokio::sync::Notify;
-use tokio::task::spawn_local;
 
 /// Size of a link's kernel send buffer. It bounds the bytes that a small reply can be stuck behind.
 const REPLY_BUFFER_BYTES: usize = 256 << 10;

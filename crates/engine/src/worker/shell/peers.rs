@@ -7,6 +7,7 @@ use super::{LARGE_READ_BYTES, READ_BYTES, Shell};
 use crate::clock::{Clock as _, SystemClock};
 use crate::failpoint::{self, Point};
 use ringfort_net::link::{Link, LinkHandler, OutgoingLink};
+use ringfort_net::system::spawn_local;
 use ringfort_net::{limit_unacknowledged, meta_request, peer, stream};
 use ringfort_resp::level;
 use ringfort_ring::NodeId;
@@ -15,7 +16,6 @@ use ringfort_wire::{MetaChange, frame};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::task::spawn_local;
 
 /// Time allowed for the connection and the handshake, for each address of a peer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
