@@ -1,7 +1,6 @@
 //! Stable sorting and grouping for paths on which speed does not matter.
 //!
-//! Each call of `slice::sort_by` compiles to about 6 KB, and so does each `collect()` into a `OrderedMap`. These functions share
-//! one sort, of indexes.
+//! Each call of `slice::sort_by` compiles to about 6 KB. These functions share one sort, of indexes.
 
 use std::cmp::Ordering;
 
