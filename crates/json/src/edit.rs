@@ -7,8 +7,7 @@
 //! inside a replaced node therefore goes to the same place in the replacement, if that has such a place.
 
 use core::ops::Range;
-
-use ringfort_ordered::OrderedMap;
+use std::collections::BTreeMap;
 
 use crate::{
     budget::{Budget, TABLE_STEPS, boxed},
@@ -61,7 +60,7 @@ pub enum Change<'a> {
 pub struct Edits<'a> {
     pub(crate) root: Node<'a>,
     /// By the node's offset, then by part.
-    pub(crate) changes: OrderedMap<(usize, usize), Change<'a>>,
+    pub(crate) changes: BTreeMap<(usize, usize), Change<'a>>,
     part: usize,
     refuses_repeats: bool,
 }
@@ -85,7 +84,7 @@ pub(crate) struct Edit<'a> {
 impl<'a> Edits<'a> {
     /// No changes yet of the document `root`.
     pub fn new(root: Node<'a>) -> Self {
-        Self { root, changes: OrderedMap::new(), part: 0, refuses_repeats: false }
+        Self { root, changes: BTreeMap::new(), part: 0, refuses_repeats: false }
     }
 
     /// Like [`Edits::new`], for changes at `path` that may give another result when they are repeated. Redis repeats them

@@ -5,7 +5,8 @@
 //! vectors instead, cut into chunks of about 4 KiB so that a large one never shifts all its entries.
 //!
 //! A search takes logarithmic time. An insertion or removal also shifts part of a chunk, and now and then the list of
-//! chunks. That is fast up to a few million entries; the store's indexes, which may have more, use other trees.
+//! chunks. Up to ten thousand entries that is about as fast as a B-tree, and with a million it takes two or three times as
+//! long. **A map that grows with the number of stored keys must stay a `BTreeMap`**, because the list of chunks would get too long to shift.
 #![forbid(unsafe_code)]
 
 pub mod map;

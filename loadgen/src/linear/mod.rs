@@ -24,8 +24,7 @@ mod tests;
 
 pub use model::{Answer, Op, Value};
 
-use ringfort_ordered::OrderedMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 
 /// Maximum number of concurrent calls with a known outcome: one for each bit of `Configuration::done`.
@@ -108,7 +107,7 @@ struct Configuration {
 /// A set of configurations in which none subsumes another.
 #[derive(Debug, Default)]
 struct Configurations {
-    by_state: OrderedMap<(Value, u128), Vec<Vec<u32>>>,
+    by_state: BTreeMap<(Value, u128), Vec<Vec<u32>>>,
     len: usize,
 }
 

@@ -3,7 +3,7 @@
 //! The stored format only allows a scan. That is best for one lookup, but quadratic for a command with many paths or
 //! selectors. So a container gets a table once the scans of it have cost about as much as that table.
 
-use ringfort_ordered::OrderedMap;
+use std::collections::BTreeMap;
 
 use crate::{
     budget::{Budget, TABLE_STEPS},
@@ -19,15 +19,15 @@ const SHORT_SCAN_MAX: usize = 64;
 pub(super) struct Lookup<'a> {
     pub(super) root: Node<'a>,
     /// The children that long scans have passed.
-    scanned: OrderedMap<usize, usize>,
-    objects: OrderedMap<usize, Members<'a>>,
+    scanned: BTreeMap<usize, usize>,
+    objects: BTreeMap<usize, Members<'a>>,
     /// The offset of each element in its array.
-    arrays: OrderedMap<usize, Vec<u32>>,
+    arrays: BTreeMap<usize, Vec<u32>>,
 }
 
 impl<'a> Lookup<'a> {
     pub(super) fn new(root: Node<'a>) -> Self {
-        Self { root, scanned: OrderedMap::new(), objects: OrderedMap::new(), arrays: OrderedMap::new() }
+        Self { root, scanned: BTreeMap::new(), objects: BTreeMap::new(), arrays: BTreeMap::new() }
     }
 
     /// The value of the member whose name has the JSON text `name`, if `node` is an object.

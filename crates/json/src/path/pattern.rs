@@ -5,14 +5,13 @@
 
 mod cost;
 
-use std::rc::Rc;
+use std::{collections::BTreeMap, rc::Rc};
 
 use regex_syntax::{
     ast::{ErrorKind, parse::ParserBuilder},
     hir::{Class, ClassUnicodeRange, Hir, HirKind, Look, LookSet, Repetition, translate::TranslatorBuilder},
     is_word_character,
 };
-use ringfort_ordered::OrderedMap;
 
 use crate::{
     budget::{Budget, TABLE_STEPS},
@@ -44,7 +43,7 @@ pub(super) enum Mode {
 
 /// The patterns that a command has compiled, by mode and text. An invalid one has `None`.
 #[derive(Default)]
-pub(super) struct Patterns([OrderedMap<Vec<u8>, Option<Program>>; 3]);
+pub(super) struct Patterns([BTreeMap<Vec<u8>, Option<Program>>; 3]);
 
 struct Program {
     /// The text fits if a thread gets past the last of these.

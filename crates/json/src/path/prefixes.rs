@@ -3,7 +3,7 @@
 //! Before 8.2.2, JSON.DEL takes a match for a descendant of another if its names, joined by commas, start with the other's.
 //! So it keeps the element 10 when it deletes the element 1. Some versions do the same in JSON.SET.
 
-use ringfort_ordered::OrderedSet;
+use std::collections::BTreeSet;
 
 use super::{Path, imported::Meaning};
 use crate::{
@@ -26,12 +26,12 @@ pub async fn check_prefixes(
     if path.options.meaning != Meaning::OlderRedis || matches.len() < 2 {
         return Ok(());
     }
-    let mut offsets = OrderedSet::new();
+    let mut offsets = BTreeSet::new();
     for node in matches {
         budget.spend(TABLE_STEPS).await?;
         offsets.insert(node.offset_in(root));
     }
-    let mut joined_paths = OrderedSet::new();
+    let mut joined_paths = BTreeSet::new();
     let mut open = vec![(root, Vec::new())];
     while let Some((container, prefix)) = open.pop() {
         for (index, Child { name, value }) in container.children().enumerate() {

@@ -1,8 +1,6 @@
 //! Finds the matches of a path, one segment after the other (RFC 9535, sections 2.3 and 2.5).
 
-use std::rc::Rc;
-
-use ringfort_ordered::OrderedMap;
+use std::{collections::BTreeMap, rc::Rc};
 
 use super::{Path, Segment, Selector, Slice, Syntax, imported::Meaning, lookup::Lookup, pattern::Patterns};
 use crate::{
@@ -28,7 +26,7 @@ pub(super) struct Evaluation<'a, 'e, 'b> {
     pub(super) syntax: Syntax,
     pub(super) meaning: Meaning,
     /// The matches of the queries in filters that start at `$`, which are the same for every tested node.
-    pub(super) absolute: OrderedMap<usize, Rc<Vec<Node<'a>>>>,
+    pub(super) absolute: BTreeMap<usize, Rc<Vec<Node<'a>>>>,
     /// The number of nodes in `absolute`.
     pub(super) absolute_len: usize,
     /// The number of nodes in all other lists.
@@ -98,7 +96,7 @@ impl<'a> Matcher<'a> {
         if matches!(path.options.meaning, Meaning::Rfc | Meaning::Redis) || !path.has_descendants() {
             return Ok(());
         }
-        let mut ends = OrderedMap::new();
+        let mut ends = BTreeMap::new();
         for node in changed {
             budget.spend(TABLE_STEPS).await?;
             ends.insert(node.offset_in(self.lookup.root), node.end_in(self.lookup.root));
@@ -125,7 +123,7 @@ impl<'a> Matcher<'a> {
             budget,
             syntax: path.syntax,
             meaning: path.options.meaning,
-            absolute: OrderedMap::new(),
+            absolute: BTreeMap::new(),
             absolute_len: 0,
             held: 0,
         }

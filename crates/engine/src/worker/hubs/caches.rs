@@ -7,11 +7,12 @@ use super::HubService;
 use crate::shard::Origin;
 use crate::shard::limits::Limits;
 use crate::worker::ports::PortTable;
-use ringfort_ordered::{OrderedMap, OrderedSet};
+use ringfort_ordered::OrderedMap;
 use ringfort_store::{Change, Event};
 use ringfort_wire::hub::{HubEvent, HubRequest, Topic, key_hash};
 use ringfort_wire::leads::LeaderTerm;
 use smallvec::SmallVec;
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 /// A tracked key: its partition, its hash, and the key of the hub that caches it.
@@ -27,7 +28,7 @@ struct Probe {
 
 #[derive(Debug, Default)]
 pub(super) struct Caches {
-    tracked: OrderedSet<Tracked>,
+    tracked: BTreeSet<Tracked>,
     tracked_max: usize,
     /// Unanswered probes, by partition and hub key.
     probes: OrderedMap<(u16, u64), Probe>,

@@ -1,7 +1,7 @@
 //! Records which of a worker's clients have read which keys with tracking on. Leaders know the keys only by their
 //! hashes.
 
-use ringfort_ordered::OrderedMap;
+use std::collections::BTreeMap;
 
 /// Most pairs of a key and a client, and most bytes of the keys.
 const READERS_MAX: usize = 1 << 20;
@@ -22,7 +22,7 @@ pub(super) struct CachedKey {
 
 #[derive(Debug, Default)]
 pub(super) struct CachedKeys {
-    keys: OrderedMap<KeyId, CachedKey>,
+    keys: BTreeMap<KeyId, CachedKey>,
     readers: usize,
     key_bytes: usize,
 }

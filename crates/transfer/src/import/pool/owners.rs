@@ -10,7 +10,8 @@
 //! - A server keeps a key until the cluster has applied the deletion, so that this cannot hit another server's new key.
 //! - A dropped key stays dropped until the cluster has deleted it.
 
-use ringfort_ordered::{OrderedMap, OrderedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use ringfort_resp::Command;
 use ringfort_resp::commands::{is_option, key_flags_among};
 use twox_hash::XxHash3_64;
@@ -23,13 +24,13 @@ use crate::import::core::Write;
 pub(super) struct Owners {
     /// Random, so that two keys with one hash do not stop the next import too.
     seed: u64,
-    held: OrderedSet<Held>,
-    dropped: OrderedMap<KeyId, Deletion>,
+    held: BTreeSet<Held>,
+    dropped: BTreeMap<KeyId, Deletion>,
     /// The entries of `held` whose key is dropped. Counting them would lengthen the pause of the cut-over.
     dropped_copies: u64,
     routing: Option<Routing>,
     /// The stranded copies. One that has gone without a DEL stays here.
-    stranded: OrderedSet<Held>,
+    stranded: BTreeSet<Held>,
 }
 
 /// What the clients of twemproxy see of a write.
@@ -72,7 +73,7 @@ pub(super) struct Key {
 #[derive(Default)]
 pub(super) struct Changes {
     /// The keys that the server has, or may have, removed.
-    pub(super) removed: OrderedMap<Key, Removal>,
+    pub(super) removed: BTreeMap<Key, Removal>,
     pub(super) dropped: Vec<Dropped>,
 }
 
