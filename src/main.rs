@@ -1,23 +1,11 @@
 //! The `ringfort` binary: parses the arguments and runs one subcommand.
 
-#[cfg(target_os = "linux")]
-mod allocator;
-
 use std::env;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
 
-#[cfg(target_os = "linux")]
-use allocator::Allocator;
-#[cfg(not(target_os = "linux"))]
-use mimalloc::MiMalloc as Allocator;
 use ringfort::cli::{Cli, run};
 use rustix::process::{Resource, getrlimit};
-
-/// Each worker makes millions of small allocations per second on its own thread. The system allocator takes several
-/// times as long for that (`scripts/bench`).
-#[global_allocator]
-static ALLOCATOR: Allocator = Allocator;
 
 /// The variable that makes the allocator map and unmap each of its pages by itself.
 const NO_ARENAS: &str = "MIMALLOC_DISALLOW_ARENA_ALLOC";
@@ -32,7 +20,7 @@ fn main() -> ExitCode {
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     fit_small_address_space();
     ringfort_lua::abort_on_other_panics();
-    ringfort::memory::start_purging();
+    ringfort_server::memory::start_purging();
     run(Cli::of_process())
 }
 

@@ -210,7 +210,8 @@ pub fn run(cli: Cli) -> ExitCode {
                     output::err(&output::labelled("error: ", line, std::io::stderr()));
                 }
             }
-            if error.is::<crate::node::GivenUp>() || error.is::<ringfort_engine::shard::Diverged>() {
+            if error.is::<ringfort_server::node::GivenUp>() || error.is::<ringfort_engine::shard::Diverged>()
+            {
                 ExitCode::from(EXIT_GIVEN_UP)
             } else if error.is::<up::single::WrongUsage>() {
                 ExitCode::from(EXIT_WRONG_USAGE)

@@ -12,9 +12,9 @@ use ringfort_ring::NodeId;
 use ringfort_toolkit::access::defaults::default_data_dir;
 use ringfort_toolkit::process;
 
-use crate::node::invitations::{self, Invited};
-use crate::node::{MustRestart, NodeOptions};
-use crate::page;
+use ringfort_server::node::invitations::{self, Invited};
+use ringfort_server::node::{MustRestart, NodeOptions};
+use ringfort_server::page;
 
 /// Run one node of a cluster.
 ///
@@ -89,7 +89,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let tls = tls.map(Arc::new);
     let options =
         NodeOptions { config, id, data_dir, workers, tls, rebuild: args.rebuild, has_moved: args.moved };
-    let Err(error) = crate::node::run(options, Some(page), started_with) else { return Ok(()) };
+    let Err(error) = ringfort_server::node::run(options, Some(page), started_with) else { return Ok(()) };
     let invitation = error.downcast_ref().map(|Invited { json }| json.clone());
     if invitation.is_none() && !error.is::<MustRestart>() {
         return Err(error);

@@ -15,7 +15,7 @@ use ringfort_session::clients::MemoryLimit;
 use ringfort_toolkit::process;
 use ringfort_wire::map::PROXY_RATIO;
 
-use crate::page;
+use ringfort_server::page;
 
 /// Run one proxy, which serves the whole cluster to any Redis client at one address.
 ///
@@ -104,7 +104,7 @@ fn watch_memory(config: &Config, clients: MemoryLimit) -> std::io::Result<()> {
     if has_local_nodes && memory_scope() != MemoryScope::Process {
         bytes /= PROXY_RATIO;
     }
-    crate::memory::watch(
+    ringfort_server::memory::watch(
         Box::new(move || bytes),
         Box::new(move |sample| clients.follow_process(sample.limit, sample.resident)),
     )

@@ -319,7 +319,7 @@ fn proxy_spec(plan: &Plan) -> ChildSpec {
 fn spec(plan: &Plan, label: &str, args: Vec<OsString>) -> ChildSpec {
     ChildSpec {
         label: label.to_owned(),
-        program: crate::platform::own_executable(&plan.program).into(),
+        program: ringfort_server::own_executable(&plan.program).into(),
         arg0: plan.program.clone(),
         args,
         log_dir: plan.has_log_files.then(|| plan.data_dir.clone()),

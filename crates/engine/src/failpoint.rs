@@ -108,7 +108,7 @@ points! {
     SnapshotInstalled "snapshot.installed" "A snapshot is in memory, and the log's snapshot point is staged.",
     SnapshotSend "snapshot.send" "A leader is about to send a piece of a snapshot.",
     SnapshotSent "snapshot.sent" "A leader has sent all of a snapshot and waits for the acknowledgement.",
-    // The data folder: src/node/folder.rs.
+    // The data folder: crates/server/src/node/folder.rs.
     FolderMade "folder.made" "The data folder is there, and the store id is about to be written.",
     FolderWorkers "folder.workers" "The folders of the workers are there, and not synced.",
     NodeFileTorn "node.json.torn" "Half of the new node.json is in its temporary file.",
@@ -125,7 +125,7 @@ points! {
     RehomeSynced "rehome.synced" "All groups are copied for a new number of workers; the old logs are still current.",
     RehomeSwitched "rehome.switched" "The logs for a new number of workers are current, and the old ones are still there.",
     RehomeRemove "rehome.remove" "An old generation of logs is about to be removed.",
-    // Node startup and shutdown: src/node/lifecycle/, control.rs.
+    // Node startup and shutdown: crates/server/src/node/lifecycle/, control.rs.
     ClusterFormed "cluster.formed" "The node has formed the cluster, and its map is not on disk.",
     ClusterJoined "cluster.joined" "The node knows the map of the cluster that it joins, and has not stored it.",
     NodeMapKept "node.map-kept" "The map is on disk, and no replica has started.",
@@ -133,7 +133,7 @@ points! {
     StopLeft "stop.left" "A planned stop has transferred all leaderships.",
     StopSync "stop.sync" "A planned stop is about to sync the log for the last time.",
     StopNote "stop.note" "A planned stop is about to be recorded.",
-    // Links: src/node, crates/engine/src/worker/shell.rs.
+    // Links: crates/server/src/node, crates/engine/src/worker/shell.rs.
     PeerAccept "peer.accept" "A link to the peer port was accepted.",
     PeerConnected "peer.connected" "A link to a peer has completed its handshake.",
     PeerSendTorn "peer.send.torn" "Half of a peer's frames are sent.",
@@ -145,7 +145,7 @@ points! {
     ClientReceive "client.receive" "Bytes from a client have arrived.",
     ClientReplyTorn "client.reply.torn" "Half of the replies to a client are sent.",
 
-    // A split: crates/engine/src/worker/core/replicas/split.rs, src/node/control.rs.
+    // A split: crates/engine/src/worker/core/replicas/split.rs, crates/server/src/node/control.rs.
     SplitQuiet "split.quiet" "A worker's leaders are about to propose their seals.",
     SplitSealed "split.sealed" "A worker's replicas have applied their seals, and its log is not synced.",
     SplitSynced "split.synced" "A worker's seals are durable, and not reported.",

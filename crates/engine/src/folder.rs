@@ -1,4 +1,4 @@
-//! The files of a node's data folder, which the node and the tools read. `src/node/folder.rs` lists them.
+//! The files of a node's data folder, which the node and the tools read. `crates/server/src/node/folder.rs` lists them.
 
 pub mod checksum;
 pub mod kept;

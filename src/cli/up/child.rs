@@ -209,7 +209,7 @@ impl Running {
         let mut process = Command::new(&spec.program)
             .arg0(&spec.arg0)
             .args(&spec.args)
-            .env(crate::page::LOG_DIR_VARIABLE, spec.log_dir.clone().unwrap_or_default())
+            .env(ringfort_server::page::LOG_DIR_VARIABLE, spec.log_dir.clone().unwrap_or_default())
             // Use a separate process group, so that Ctrl-C in the terminal reaches only the supervisor.
             .process_group(0)
             .stdin(Stdio::piped())

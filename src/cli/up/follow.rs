@@ -38,7 +38,7 @@ use super::{LABEL, Plan, node_spec, ports, prepare, report, show};
 use crate::cli::admin::upgrade;
 use crate::cli::apply;
 use crate::cli::plan::{Planned, Scope, SettingsPlan, fetch_from_all};
-use crate::node::delete_data;
+use ringfort_server::node::delete_data;
 
 /// Time between two checks of the file.
 const POLL: Duration = Duration::from_millis(250);

@@ -37,7 +37,6 @@ use ringfort_ring::NodeId;
 use ringfort_toolkit::process;
 use ringfort_toolkit::terminal::output::{err, out};
 
-use crate::node::{self, NodeOptions, OwnPorts, StandaloneOptions};
 pub(in crate::cli) use arguments::for_clap;
 use directives::Directive;
 use folder::DataFolder;
@@ -45,6 +44,7 @@ use listen::Listeners;
 use notices::Notices;
 use options::{Defaults, Options};
 use redis_files::RedisFiles;
+use ringfort_server::node::{self, NodeOptions, OwnPorts, StandaloneOptions};
 use save::Saver;
 use systemd::Systemd;
 
@@ -195,10 +195,11 @@ fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyho
     let saver = Arc::clone(&saver);
     let save: node::Save =
         Box::new(move |server, map, job, saves| saver.lock().save(server, map, job, saves));
-    node::run_standalone(node, ports, standalone, save, announce, || {
+    let on_stop = || {
         systemd.notify("STOPPING=1\n");
         drop((pid_file, socket_file));
-    })
+    };
+    node::run_standalone(node, ports, standalone, save, Box::new(announce), Box::new(on_stop))
 }
 
 /// Describes a cluster of one node.

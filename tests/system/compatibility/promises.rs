@@ -47,6 +47,7 @@ fn command_lines_stay() {
         "ringfort",
         &[
             "crates/client/src/login.rs",
+            "crates/server/src",
             "src",
             "crates/engine/src",
             "crates/cluster/src",

@@ -1,4 +1,4 @@
-//! Log lines of the crates `ringfort-engine` and `ringfort-cluster`, whose targets begin with `ringfort`.
+//! Log lines of the crates `ringfort-engine`, `ringfort-cluster` and `ringfort-server`, whose targets begin with `ringfort`.
 //!
 //! Users filter by `ringfort::shard`, but the macros of `tracing` would name that module `ringfort_engine::shard`. So those
 //! crates do not depend on `tracing`, and log through the macro here.

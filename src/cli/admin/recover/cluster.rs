@@ -70,7 +70,7 @@ pub(super) fn run(target: &Target, status: &Status, consent: Option<Consent>) ->
     let is_unchanged = Loss::of(Survey::of(&meta_group, &config, &loss.map))? == loss;
     anyhow::ensure!(is_unchanged, "the cluster has changed meanwhile, so nothing was recovered: try again");
 
-    let (cluster_id, now_ms) = (crate::node::random()?, SystemClock.now().wall_ms);
+    let (cluster_id, now_ms) = (ringfort_server::node::random()?, SystemClock.now().wall_ms);
     let first =
         successor::first_map(&loss.map, &loss.survivors, cluster_id, now_ms).context("no node is left")?;
     anyhow::ensure!(

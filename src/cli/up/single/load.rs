@@ -23,7 +23,7 @@ use super::origin::{self, Origin};
 use super::record::{self, LOADED_FILE, Record};
 use super::redis_files::{Chosen, RedisFile, RedisFiles};
 use super::stale;
-use crate::node::{self, FirstLoad};
+use ringfort_server::node::{self, FirstLoad};
 
 /// Where the data of a run comes from.
 pub(super) struct Start {

@@ -31,7 +31,7 @@ use super::record::{self, LOADED_FILE, Record};
 use super::redis_files::{RedisFile, RedisFiles};
 use super::stale;
 use super::systemd::Systemd;
-use crate::node::OwnServer;
+use ringfort_server::node::OwnServer;
 
 /// The saves of one run.
 pub(super) struct Saver {

@@ -101,7 +101,7 @@ pub(super) fn add_variables(program: &str, folders: &[&str], list: &mut List) {
             let entries = std::fs::read_dir(&path).expect("a folder of the project");
             paths.extend(entries.map(|entry| entry.expect("an entry").path()));
         // The released program has no failpoints, and only a node itself passes an invitation on.
-        } else if !["crates/engine/src/failpoint.rs", "src/node/invitations.rs"]
+        } else if !["crates/engine/src/failpoint.rs", "crates/server/src/node/invitations.rs"]
             .iter()
             .any(|it| path.ends_with(it))
         {
