@@ -1,5 +1,6 @@
 //! Compares servers by sending the same load to each in turn. Several short rounds spread background noise evenly.
 
+use ringfort_ordered::sort;
 use std::io::{self, Write as _};
 
 use serde::Serialize;
@@ -238,7 +239,7 @@ impl Spread {
     /// Computes the median and range. Returns zeros if there are no values, or if any is not finite.
     pub(crate) fn of(figures: impl Iterator<Item = f64>) -> Self {
         let mut sorted: Vec<f64> = figures.collect();
-        sorted.sort_by(f64::total_cmp);
+        sort::by(&mut sorted, f64::total_cmp);
         let (Some(&min), Some(&max)) = (sorted.first(), sorted.last()) else { return Self::default() };
         if !sorted.iter().all(|figure| figure.is_finite()) {
             return Self::default();

@@ -16,7 +16,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use ringfort_ordered::{OrderedMap, OrderedSet};
+use ringfort_ordered::{OrderedMap, OrderedSet, sort};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 use tokio::sync::oneshot;
@@ -129,7 +129,7 @@ impl Report {
             }
         }
         let rows = by_kind.into_iter().map(|(kind, mut outages)| {
-            outages.sort_by(f64::total_cmp);
+            sort::by(&mut outages, f64::total_cmp);
             // Percentiles use the nearest-rank method.
             let at = |part: f64| {
                 outages[((part * outages.len() as f64).ceil() as usize).clamp(1, outages.len()) - 1]

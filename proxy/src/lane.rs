@@ -51,6 +51,7 @@ pub(crate) use last_writes::LastWrites;
 use crate::limits::Limits;
 use backpressure::Backpressure;
 use overtaking::NUMBER_STEP;
+use ringfort_ordered::sort;
 use ringfort_session::slab::Slab;
 use ringfort_wire::RequestKind;
 use ringfort_wire::request::SESSION_WINDOW;
@@ -577,7 +578,7 @@ impl<O> Lane<O> {
         self.reads_after = waiting;
         self.least_after = self.reads_after.iter().map(|read| read.after).min().unwrap_or(WriteNumber::MAX);
         self.reads.append(&mut free);
-        self.reads.make_contiguous().sort_by_key(|read| read.number);
+        sort::by_key(self.reads.make_contiguous(), |read| read.number);
     }
 
     /// Whether a read that must see the writes up to `after` may be sent: each of them has either finished or been sent

@@ -10,8 +10,8 @@ use std::path::PathBuf;
 
 use ringfort_cluster::config::{Config, closing_change};
 use ringfort_cluster::meta::plan::split::listed;
-use ringfort_cluster::sort;
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_ordered::sort;
 use ringfort_ring::NodeId;
 use ringfort_toolkit::access::find::{
     Proposal, Target, address_of, connect, description, map_from, query_json,

@@ -74,7 +74,7 @@ fn fetch_checked(target: &Target, wait_us: u64) -> anyhow::Result<Status> {
 /// Refreshes the status until Ctrl-C: in place on a terminal, otherwise one report after another. If the cluster does
 /// not answer, the error is shown and polling continues.
 fn watch(args: Args) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = ringfort_net::system::runtime()?;
     let polling = async {
         let mut ticks = tokio::time::interval(WATCH_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

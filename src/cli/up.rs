@@ -176,7 +176,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         faults,
         log,
     };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = ringfort_net::system::runtime()?;
     let result = runtime.block_on(run_cluster(&plan));
     // Do not wait for a probe of the proxy that is still blocked on its timeout.
     runtime.shutdown_background();

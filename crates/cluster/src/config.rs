@@ -43,12 +43,12 @@ pub use worker_ports::PortRoom;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use crate::sort;
 use ringfort_net::front::Front;
 use ringfort_net::logging::{Format, LEVELS_DEFAULT};
 use ringfort_net::presence::PeerAddress;
 use ringfort_net::sockets::Io;
 use ringfort_net::tls::AuthClients;
+use ringfort_ordered::sort;
 use ringfort_ring::{ImpliedTags, NodeId, NodeSpec, PartitionCount};
 use ringfort_store::Policy;
 use ringfort_wire::map::Moving;

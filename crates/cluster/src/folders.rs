@@ -9,8 +9,7 @@
 //! - Otherwise all members must be there, and only those start that complete a bare majority, the newest logs first. Every
 //!   vote is then needed, so the newest log wins. The rest start by the first rule.
 
-use crate::sort;
-use ringfort_ordered::{OrderedMap, OrderedSet};
+use ringfort_ordered::{OrderedMap, OrderedSet, sort};
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::MapGroup;

@@ -5,7 +5,6 @@ pub mod folders;
 pub mod memory;
 pub mod meta;
 pub mod node_report;
-pub mod sort;
 
 // The unit tests cannot depend on `ringfort-samples`, whose types are those of another build of this crate.
 #[cfg(test)]

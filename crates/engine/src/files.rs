@@ -8,6 +8,7 @@ mod replace;
 pub use private::{create_folder, make_private, private};
 pub use replace::{Readers, ReplaceOptions, rename_durably, replace};
 
+use ringfort_ordered::sort;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -70,7 +71,7 @@ pub fn list(folder: &Path, is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<S
     for entry in fs::read_dir(folder).at("list", folder)? {
         names.extend(entry.at("list", folder)?.file_name().into_string().ok().filter(|name| is_wanted(name)));
     }
-    names.sort_unstable();
+    sort::by(&mut names, Ord::cmp);
     Ok(names)
 }
 

@@ -4,6 +4,7 @@ use crate::directory::Directory;
 use crate::peer::invalid;
 use core::cell::Cell;
 use core::time::Duration;
+use ringfort_ordered::sort;
 use ringfort_wire::hello::Hello;
 use ringfort_wire::map::MapNode;
 use ringfort_wire::{ClusterMap, FrameKind, MetaAnswer, MetaChange, PeerSecret, frame};
@@ -79,7 +80,7 @@ impl Asker<'_> {
         let map = self.map;
         let mut nodes: VecDeque<&MapNode> =
             map.meta.nodes().into_iter().filter_map(|id| map.node(id)).collect();
-        nodes.make_contiguous().sort_by_key(|node| node.id != *map.meta.wanted_leader());
+        sort::by_key(nodes.make_contiguous(), |node| node.id != *map.meta.wanted_leader());
         let mut pause = PAUSE;
         let mut was_named = false;
         loop {

@@ -8,7 +8,7 @@ pub use access::wait_until_everywhere;
 
 use crate::directory::Directory;
 use crate::meta::submit;
-use crate::system::random;
+use crate::system::{random, spawn_thread};
 use core::time::Duration;
 use ringfort_session::functions::examine;
 use ringfort_wire::functions::Change;
@@ -131,9 +131,7 @@ async fn prepare(change: &mut Change) -> Result<(), String> {
     change.id = random();
     let mut libraries = core::mem::take(&mut change.libraries);
     let (done, examined) = tokio::sync::oneshot::channel();
-    std::thread::Builder::new()
-        .name("functions".to_owned())
-        .spawn(move || drop(done.send(examine(&mut libraries).map(|()| libraries))))
+    spawn_thread("functions", move || drop(done.send(examine(&mut libraries).map(|()| libraries))))
         .map_err(|error| format!("TRYAGAIN no thread can be started: {error}"))?;
     change.libraries = examined.await.map_err(|error| format!("ERR {error}"))??;
     Ok(())

@@ -2,7 +2,7 @@
 
 use crate::link::{self, Link};
 use crate::peer;
-use ringfort_ordered::OrderedSet;
+use ringfort_ordered::{OrderedSet, sort};
 use ringfort_resolver::{next_finished, resolver};
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Hello, HelloAck, ProbeAck};
@@ -62,7 +62,7 @@ impl Prober<'_> {
         while let Some((presence, at)) = next_finished(&mut running).await {
             answers.push((at, presence));
         }
-        answers.sort_by(|a, b| a.0.cmp(&b.0));
+        sort::by(&mut answers, |a, b| a.0.cmp(&b.0));
         answers
     }
 

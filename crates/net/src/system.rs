@@ -3,6 +3,7 @@
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::io;
 use std::pin::Pin;
+use std::thread;
 use std::time::Instant;
 use tokio::task::JoinHandle;
 
@@ -46,6 +47,18 @@ pub fn random() -> u64 {
 /// The system refuses an event queue.
 pub fn runtime() -> io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
+}
+
+/// Starts a named thread. Its work is boxed, so that the code for that is not compiled again for each closure.
+///
+/// # Errors
+/// The system refuses a thread.
+pub fn spawn_thread<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<thread::JoinHandle<T>> {
+    let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
+    thread::Builder::new().name(name.to_owned()).spawn(work)
 }
 
 /// Calls [`tokio::task::spawn_local`] with a boxed future, so that tokio's code is not compiled again for each type of future.

@@ -11,6 +11,7 @@
 
 pub mod map;
 pub mod set;
+pub mod sort;
 
 pub use map::OrderedMap;
 pub use set::OrderedSet;

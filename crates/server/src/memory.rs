@@ -6,7 +6,7 @@
 
 use ringfort_engine::shard::memory::resident::Sample;
 use ringfort_net::process::anonymous_bytes;
-use ringfort_net::system::boot_us;
+use ringfort_net::system::{boot_us, spawn_thread};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
@@ -45,7 +45,7 @@ pub fn start_purging() {
         }
     };
     // Without the thread, memory only returns later.
-    let _ = thread::Builder::new().name("purge".into()).spawn(purge);
+    let _ = spawn_thread("purge", purge);
 }
 
 /// Passes samples to `observe` until the process ends, and the more often the less is left of the bytes that `limit` returns.
@@ -70,7 +70,7 @@ pub fn watch(
             thread::sleep(Duration::from_millis(full_in_ms.clamp(SAMPLE_MS_MIN, SAMPLE_MS_MAX)));
         }
     };
-    thread::Builder::new().name("memory".into()).spawn(watch).map(drop)
+    spawn_thread("memory", watch).map(drop)
 }
 
 /// Returns the free memory that has not been used for a second, or with `is_urgent` all of it.

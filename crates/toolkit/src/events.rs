@@ -2,8 +2,7 @@
 
 use std::cmp::Reverse;
 
-use ringfort_cluster::sort;
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, sort};
 use ringfort_session::{Event, EventKind, Sender};
 use serde::Serialize;
 

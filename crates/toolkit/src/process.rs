@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use ringfort_cluster::config::{Config, LogConfig};
 use ringfort_net::faults;
 use ringfort_net::logging::{self, Format};
+use ringfort_net::system::spawn_thread;
 use ringfort_resolver::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_session::open_files;
 use rustix::process::{Resource, Rlimit, Signal, getpid, getrlimit, kill_process, setrlimit};
@@ -144,10 +145,7 @@ pub fn stop_with_parent() -> anyhow::Result<()> {
         pause(ORPHAN_STOP);
         let _ = kill_process(getpid(), Signal::KILL);
     };
-    std::thread::Builder::new()
-        .name("parent-pipe".to_owned())
-        .spawn(watch)
-        .context("cannot start a thread")?;
+    spawn_thread("parent-pipe", watch).context("cannot start a thread")?;
     Ok(())
 }
 
@@ -169,7 +167,7 @@ fn handle_signals() {
     use tokio::signal::unix::{SignalKind, signal};
     static STARTED: Once = Once::new();
     let wait = || -> std::io::Result<()> {
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        ringfort_net::system::runtime()?.block_on(async {
             let mut terminate = signal(SignalKind::terminate())?;
             let received = tokio::select! {
                 _ = terminate.recv() => Signal::TERM,
@@ -183,7 +181,7 @@ fn handle_signals() {
         })
     };
     // Without the thread, the signal or a container's SIGKILL still ends the process.
-    STARTED.call_once(|| drop(std::thread::Builder::new().name("signals".to_owned()).spawn(wait)));
+    STARTED.call_once(|| drop(spawn_thread("signals", wait)));
 }
 
 /// Blocks the thread for `time`.

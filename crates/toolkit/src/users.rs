@@ -5,8 +5,7 @@ pub mod invisible;
 use anyhow::Context as _;
 use ringfort_client::Login;
 use ringfort_client::terminal::escape;
-use ringfort_cluster::sort;
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, sort};
 use ringfort_resp::{Value, commands};
 use ringfort_wire::acl::{DEFAULT_USER, OPEN_LINE, USERS_BYTES_MAX, USERS_MAX, User, check_name};
 

@@ -3,7 +3,7 @@
 //! Every read must be a prefix of the longest one. Then a state of the list is identified by its length, and each
 //! operation by the lengths before and after it.
 
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, sort};
 
 use super::{Anomaly, Operation, Outcome, Step, Violation};
 
@@ -78,7 +78,7 @@ pub(super) fn seen_at<'a>(
     let mut seen_at = vec![None; history.len()];
     for key in keys {
         let mut reads = key.reads.clone();
-        reads.sort_by_key(|read| read.completed);
+        sort::by_key(&mut reads, |read| read.completed);
         let mut length = 0;
         for read in reads {
             for writer in read.values.iter().skip(length).filter_map(|value| key.writers.get(value)) {

@@ -6,6 +6,7 @@
 //! until all bundled reads have returned, and then resends them all in order.
 
 use super::{Call, Lane, Read, ReadNumber, ReadOrder, WriteNumber};
+use ringfort_ordered::sort;
 
 impl<O> Lane<O> {
     /// Whether any read is waiting to be sent.
@@ -53,7 +54,7 @@ impl<O> Lane<O> {
         self.is_recalling = self.bundled != 0;
         let mut reads = self.reads_sent.take_if(|read| number <= read.number);
         // Urgent requests all have one number, and must stay in the order of their deadlines.
-        reads.sort_unstable_by_key(|read| (read.number, read.call.deadline_us));
+        sort::by_key(&mut reads, |read| (read.number, read.call.deadline_us));
         reads.into_iter().rev().for_each(|read| self.queue_again(read));
     }
 

@@ -8,6 +8,7 @@
 //! which makes the client's reads wait for more writes than they need, but never for fewer.
 
 use super::{Call, Lane, Write, WriteNumber, WriteState};
+use ringfort_ordered::sort;
 
 /// Each new write has a block of so many numbers. A number's offset in its block says how the write may move. With the
 /// offset 0 it keeps its place.
@@ -54,7 +55,7 @@ impl<O> Lane<O> {
             overtaking
                 .zip(FIRST_OVERTAKING..NUMBER_STEP)
                 .for_each(|(number, offset)| *number = block + offset);
-            rest.sort_by_key(|(number, _)| *number);
+            sort::by_key(rest, |(number, _)| *number);
         }
     }
 

@@ -4,6 +4,7 @@
 //! order survives, in whatever order the calls move, provided that the child sends nothing until all have.
 
 use super::{Call, Lane, Read, ReadNumber, ReadOrder, WriteNumber, WriteState};
+use ringfort_ordered::sort;
 
 /// A call's place in the order of a lane.
 #[derive(Debug, Clone, Copy)]
@@ -129,7 +130,7 @@ impl<O> Lane<O> {
     /// Empties both queues of reads, and returns the reads in order. They still count in `queued_bytes`.
     fn take_queued_reads(&mut self) -> Vec<Read<O>> {
         let mut reads: Vec<_> = self.reads.drain(..).chain(self.reads_after.drain(..)).collect();
-        reads.sort_by_key(|read| (read.number, read.call.deadline_us));
+        sort::by_key(&mut reads, |read| (read.number, read.call.deadline_us));
         reads
     }
 }

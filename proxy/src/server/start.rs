@@ -8,7 +8,7 @@ use super::{
     stay_registered,
 };
 use ringfort_net::directory::Directory;
-use ringfort_net::system::{boot_us, random, runtime, wall_us};
+use ringfort_net::system::{boot_us, random, runtime, spawn_thread, wall_us};
 use ringfort_net::{EventPublisher, LeaderContact, host_name};
 use ringfort_session::clients::Clients;
 use ringfort_session::journal;
@@ -176,5 +176,5 @@ pub fn start_hosted(mut options: ProxyOptions) -> Result<(Running, Vec<NewWorker
 }
 
 fn thread(name: String, run: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, ServerError> {
-    std::thread::Builder::new().name(name).spawn(run).map_err(ServerError::Start)
+    spawn_thread(&name, run).map_err(ServerError::Start)
 }

@@ -12,7 +12,7 @@ use super::plan::meta_replicas;
 use super::replace::can_lose;
 use crate::config::{Config, Durability, NodeConfig, OrAuto};
 use crate::memory::machine_id;
-use crate::sort;
+use ringfort_ordered::sort;
 use ringfort_resp::level;
 use ringfort_ring::{NodeId, NodeSpec, PlaceError, place};
 use ringfort_wire::hello::ProbeAck;

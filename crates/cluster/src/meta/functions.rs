@@ -1,8 +1,7 @@
 //! Applies changes to the function libraries in the cluster map. Each change is atomic, and takes effect once however
 //! often it is resent.
 
-use crate::sort;
-use ringfort_ordered::{OrderedMap, OrderedSet};
+use ringfort_ordered::{OrderedMap, OrderedSet, sort};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::functions::{
     Action, Change, ChangeOutcome, FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, Library, TOO_LARGE,

@@ -9,8 +9,7 @@
 use super::drain::deputize;
 use crate::config::leaders::LEADERS_AUTO;
 use crate::config::{NAME_BYTES_MAX, ZONE_BYTES_MAX};
-use crate::sort;
-use ringfort_ordered::{OrderedMap, OrderedSet};
+use ringfort_ordered::{OrderedMap, OrderedSet, sort};
 use ringfort_ring::{NodeId, NodeSpec, PartitionId};
 use ringfort_wire::map::MapGroup;
 use ringfort_wire::meta::MetaError;

@@ -30,7 +30,7 @@
 
 mod room;
 
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, sort};
 use ringfort_ring::{NodeId, ReplicaSet};
 use ringfort_wire::map::{MapChange, MapGroup, MapNode, MapReplica};
 use ringfort_wire::meta::{Apply, Down, Member, MetaError};
@@ -38,7 +38,6 @@ use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::VecDeque;
 
 use super::plan::FORMER_NODES_MAX;
-use crate::sort;
 use room::{Exchange, MoveCapacity, StartedMove};
 
 #[cfg(test)]

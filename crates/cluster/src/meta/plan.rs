@@ -24,8 +24,7 @@ use super::leaders::Succession;
 use super::moves::{aim_of, set_members};
 use super::zones::{self, ZoneLoss};
 use crate::config::{Config, Durability, Place};
-use crate::sort;
-use ringfort_ordered::{OrderedMap, OrderedSet};
+use ringfort_ordered::{OrderedMap, OrderedSet, sort};
 use ringfort_ring::room::Sizes;
 use ringfort_ring::zones::zone_replicas_max;
 use ringfort_ring::{

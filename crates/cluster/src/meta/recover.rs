@@ -18,8 +18,7 @@
 //! election, the most up-to-date log (by term, then index) holds every committed entry that has survived.
 
 use super::{moves, successor};
-use crate::sort;
-use ringfort_ordered::OrderedSet;
+use ringfort_ordered::{OrderedSet, sort};
 use ringfort_resp::Rules;
 use ringfort_ring::NodeId;
 use ringfort_wire::map::succession::is_stopped;

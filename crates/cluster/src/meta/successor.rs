@@ -14,8 +14,7 @@
 //! The lost nodes may be a majority of the old cluster, and may return. The new cluster id keeps their links out.
 
 use super::{moves, recover, split};
-use crate::sort;
-use ringfort_ordered::OrderedSet;
+use ringfort_ordered::{OrderedSet, sort};
 use ringfort_resp::{Rules, level};
 use ringfort_ring::{NodeId, ReplicaSet};
 use ringfort_wire::ClusterMap;

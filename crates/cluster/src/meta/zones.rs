@@ -1,7 +1,7 @@
 //! Says what the loss of a zone would stop. Plans, `status`, the events and the metrics all use this verdict.
 
 use super::partitions_named;
-use crate::sort;
+use ringfort_ordered::sort;
 use ringfort_ring::{NodeId, NodeSpec, ReplicaSet};
 use serde::Serialize;
 

@@ -9,6 +9,7 @@
 
 use crate::files::{self, parse_number};
 use crate::log::names::is_log_file;
+use ringfort_ordered::sort;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -76,7 +77,7 @@ pub fn generations(folder: &Path, current: Option<u32>) -> io::Result<Vec<u32>> 
         |name: &str| parse_number::<u32>(name.strip_prefix("logs-")?).filter(|&generation| generation != 0);
     let mut generations: Vec<u32> =
         files::list(folder, |_| true)?.iter().filter_map(|name| parse(name)).collect();
-    generations.sort_unstable();
+    sort::by(&mut generations, Ord::cmp);
     let mut last = current.unwrap_or(u32::MAX);
     generations.retain(|&generation| {
         if generation - 1 == last {

@@ -7,6 +7,7 @@ use crossbeam::channel::{self, Sender};
 use parking_lot::Mutex;
 use ringfort_disk::{Disk, DiskFile};
 use ringfort_net::faults;
+use ringfort_net::system::spawn_thread;
 use ringfort_ordered::OrderedMap;
 use std::fs;
 use std::io;
@@ -59,7 +60,7 @@ impl Remover {
         let (queue, paths) = channel::bounded::<PathBuf>(REMOVALS_MAX);
         let is_ended = Arc::new(AtomicBool::new(false));
         let ends = Arc::clone(&is_ended);
-        let thread = std::thread::Builder::new().name("remove".to_owned()).spawn(move || {
+        let thread = spawn_thread("remove", move || {
             for path in paths.iter().take_while(|_| !ends.load(Ordering::Relaxed)) {
                 remove_now(&path);
             }

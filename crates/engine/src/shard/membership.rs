@@ -34,6 +34,7 @@
 //!   change, and the group can again survive the loss of any one replica.
 
 use super::raft::Follower;
+use ringfort_ordered::sort;
 use ringfort_wire::frame::{Reader, WireError};
 
 /// Entries by which a learner may be behind and count as caught up.
@@ -227,7 +228,7 @@ impl Membership {
         let add: Vec<u64> = self.learners.iter().copied().filter(|&id| is_live(id)).collect();
         if add.len() < self.learners.len() {
             // Some learners are not ready. Remove only as many voters as are added, unresponsive ones first.
-            remove.sort_by_key(|&id| is_live(id));
+            sort::by_key(&mut remove, |&id| is_live(id));
             remove.truncate(add.len());
         }
         if add.is_empty() && remove.is_empty() {

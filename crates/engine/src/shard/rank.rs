@@ -1,6 +1,7 @@
 //! The order in which the voters of a group campaign.
 
 use ringfort_cluster::meta::leaders::Tier;
+use ringfort_ordered::sort;
 use ringfort_wire::GroupId;
 
 /// A replica's position in the order in which a group's voters campaign.
@@ -15,7 +16,7 @@ pub(crate) fn campaign_rank(
     replica: u64,
 ) -> usize {
     let mut order = voters.to_vec();
-    order.sort_by_key(|&v| {
+    sort::by_key(&mut order, |&v| {
         let mut key = [0u8; 10];
         key[..2].copy_from_slice(&group.0.to_le_bytes());
         key[2..].copy_from_slice(&v.to_le_bytes());

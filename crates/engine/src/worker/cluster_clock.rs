@@ -10,7 +10,7 @@
 
 use crate::clock::{ClusterTime, Now, Trust};
 use core::ops::RangeInclusive;
-use ringfort_ordered::{OrderedMap, OrderedSet};
+use ringfort_ordered::{OrderedMap, OrderedSet, sort};
 use ringfort_ring::NodeId;
 use ringfort_wire::frame::clock::{ClockReply, offset_ms};
 
@@ -139,7 +139,7 @@ impl ClusterClock {
     fn sorted(&self, own: i64, bound: fn(&RangeInclusive<i64>) -> &i64) -> Vec<i64> {
         let mut offsets: Vec<i64> =
             self.readings.values().map(|reading| *bound(&reading.wall)).chain([own]).collect();
-        offsets.sort_unstable();
+        sort::by(&mut offsets, Ord::cmp);
         offsets
     }
 

@@ -89,7 +89,7 @@ fn run_dyn(options: ShellOptions, ready: Box<dyn FnOnce() + '_>) -> anyhow::Resu
     if std::env::var_os(IGNORE_LOST_TIME).is_none_or(|value| value != "1") {
         core.count_lost_time(crate::clock::thread_cpu_us);
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = ringfort_net::system::runtime()?;
     let worker = options.core.worker;
     let inbox = Arc::clone(&options.inboxes[usize::from(worker)]);
     core.set_wake({

@@ -37,6 +37,7 @@ use ringfort_engine::folder::{CLEAN, Identity, checksum, read_identity, read_map
 use ringfort_engine::log::names::{is_recordings, is_segment, parse_snapshot_name};
 use ringfort_engine::log::{FsDisk, LastStop, Log, LogError, LogOptions, SyncJob, parse_stored_id};
 use ringfort_net::event;
+use ringfort_net::system::spawn_thread;
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::cell::Cell;
@@ -224,7 +225,7 @@ impl Folder {
         let (path, json) = (self.path.clone(), map.to_json());
         let (sender, result) = tokio::sync::oneshot::channel();
         let store = move || drop(sender.send(write_durably(&path, MAP_FILE, &json)));
-        *self.map_thread.lock() = Some(std::thread::Builder::new().name("map".to_owned()).spawn(store)?);
+        *self.map_thread.lock() = Some(spawn_thread("map", store)?);
         result.await?
     }
 
@@ -242,7 +243,7 @@ impl Folder {
         let (path, json) = (self.path.clone(), serde_json::to_vec(seen)?);
         let (sender, result) = tokio::sync::oneshot::channel();
         let store = move || drop(sender.send(write_durably(&path, PEERS_FILE, &json)));
-        std::thread::Builder::new().name("peers".to_owned()).spawn(store)?;
+        spawn_thread("peers", store)?;
         result.await?
     }
 

@@ -12,7 +12,7 @@ use ringfort_engine::worker::shell::Input;
 use ringfort_net::event;
 use ringfort_net::peer;
 use ringfort_net::presence::PeerAddress;
-use ringfort_ordered::{OrderedMap, OrderedSet};
+use ringfort_ordered::{OrderedMap, OrderedSet, sort};
 use ringfort_resp::level;
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Invitation, ProbeAck};
@@ -47,7 +47,7 @@ impl Search {
         let address =
             |node: &NodeConfig| PeerAddress { node: node.id.clone(), address: node.advertised_peer() };
         let mut others: Vec<_> = config.nodes.iter().filter(|node| node.id != *own).map(address).collect();
-        others.sort();
+        sort::by(&mut others, Ord::cmp);
         let (answered, refusals) = Default::default();
         Self { others, voters: Vec::new(), rounds: 0, answered, refusals, has_found_cluster: false }
     }

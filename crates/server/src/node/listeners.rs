@@ -9,7 +9,7 @@ use ringfort_engine::worker::shell::{Inbox, Input};
 use ringfort_net::accept::accept;
 use ringfort_net::event;
 use ringfort_net::stream::ClientSocket;
-use ringfort_net::system::spawn_local;
+use ringfort_net::system::{spawn_local, spawn_thread};
 use ringfort_net::tls::{self, Tls};
 use ringfort_wire::map::WorkerPorts;
 use std::convert::Infallible;
@@ -130,7 +130,7 @@ pub(super) fn start_tls(
     let (running, stopped) = oneshot::channel();
     let sockets = listeners.into_iter().map(|listener| Ok((listener.socket.into_std()?, listener.worker)));
     let sockets = sockets.collect::<std::io::Result<Vec<_>>>()?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = ringfort_net::system::runtime()?;
     let serve = async move {
         for (socket, worker) in sockets {
             let (socket, tls, acceptor) =
@@ -143,7 +143,7 @@ pub(super) fn start_tls(
         let _ = stopped.await;
         Ok::<_, std::io::Error>(())
     };
-    std::thread::Builder::new().name("tls".to_owned()).spawn(move || {
+    spawn_thread("tls", move || {
         if let Err(error) = LocalSet::new().block_on(&runtime, serve) {
             event!(ERROR, %error, "the TLS listener cannot be used");
         }

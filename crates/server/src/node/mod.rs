@@ -69,7 +69,7 @@ pub struct NodeOptions {
 /// # Errors
 /// The node could not start, or had to stop.
 pub fn run(options: NodeOptions, page: Option<Page>, started_with: StartKeys) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = ringfort_net::system::runtime()?;
     LocalSet::new().block_on(&runtime, lifecycle::run_node(options, page, started_with))
 }
 

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_net::page::Process;
 use ringfort_net::{ask_cluster, control_hello, decode_events};
-use ringfort_ordered::OrderedSet;
+use ringfort_ordered::{OrderedSet, sort};
 use ringfort_resolver::next_finished;
 use ringfort_ring::{HashRing, NodeId, NodeSpec, TOKENS_PER_WEIGHT};
 use ringfort_session::{Event, EventKind, Query};
@@ -100,7 +100,7 @@ pub(super) async fn gather(
     let ((), proxies) = tokio::join!(ask_nodes, ask_cluster(process, Query::ProxyActivity));
     let proxies = proxies.proxies_json();
     let ids: serde_json::Value = map.nodes.iter().map(|node| node.id.0.as_str()).collect();
-    answers.sort_by_key(|(at, _)| *at);
+    sort::by_key(&mut answers, |(at, _)| *at);
     let of_nodes =
         answers.iter().map(|(_, answer)| answer.as_ref().map_or("null", |answer| &answer.activity));
     let of_nodes = of_nodes.collect::<Vec<_>>().join(",");

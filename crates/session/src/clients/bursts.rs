@@ -5,6 +5,7 @@ use super::hot_keys::BACKGROUND_RATIO;
 use super::load::Busy;
 use core::cmp::Reverse;
 use core::ops::Range;
+use ringfort_ordered::sort;
 
 /// A rate that differs from a burst's mean by more than this factor does not continue the burst.
 const FACTOR: u64 = 4;
@@ -55,7 +56,7 @@ impl Bursts {
             }
         }
         self.ended.retain(|burst| burst.is_shown() && burst.time.end + KEPT_S * 1000 > time.end);
-        self.ended.sort_by_key(|burst| Reverse(burst.per_s()));
+        sort::by_key(&mut self.ended, |burst| Reverse(burst.per_s()));
         self.ended.truncate(ENDED_MAX);
     }
 

@@ -3,7 +3,7 @@
 use super::{Clients, printable};
 use crate::stats::Traffic;
 use core::cmp::Reverse;
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, sort};
 use serde::Serialize;
 use std::collections::VecDeque;
 
@@ -50,7 +50,7 @@ impl History {
             kinds.entry(kind).or_insert_with(new).count += count;
         }
         let mut kinds: Vec<_> = kinds.into_values().collect();
-        kinds.sort_by_key(|errors| Reverse((errors.last_s, errors.count)));
+        sort::by_key(&mut kinds, |errors| Reverse((errors.last_s, errors.count)));
         kinds
     }
 
@@ -85,7 +85,7 @@ impl History {
             new.extend((count != 0).then(|| Errors { kind: kind.clone(), count, last_s: end_s }));
         }
         let count = new.iter().map(|errors| errors.count).sum();
-        new.sort_by_key(|errors| Reverse(errors.count));
+        sort::by_key(&mut new, |errors| Reverse(errors.count));
         self.errors.retain(|errors| is_kept(errors.last_s, end_s));
         self.errors.extend(new.into_iter().take(ERROR_KINDS_MAX));
         count

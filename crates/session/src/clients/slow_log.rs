@@ -5,6 +5,7 @@
 use super::history::KEPT_S;
 use super::waits::{Timings, Trace};
 use core::cmp::Reverse;
+use ringfort_ordered::sort;
 use ringfort_ring::PartitionCount;
 use std::collections::VecDeque;
 
@@ -95,7 +96,7 @@ impl SlowLog {
             let at = self.entries.binary_search_by_key(&Reverse(copy.id), |entry| Reverse(entry.id));
             entries.push(at.map_or(copy, |at| &self.entries[at]).clone());
         }
-        entries.sort_by_key(|entry| Reverse(entry.id));
+        sort::by_key(&mut entries, |entry| Reverse(entry.id));
         entries.dedup_by_key(|entry| entry.id);
         entries
     }

@@ -3,7 +3,7 @@
 //! A full table subtracts its median from every sum, and drops the keys that have nothing left. A sum is therefore never
 //! too high, and too low by at most 1/256 of the total weight. Up to 512 different keys are counted exactly.
 
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, sort};
 
 /// Most keys in a table.
 const KEYS_MAX: usize = 512;
@@ -33,7 +33,7 @@ impl TopKeys {
     /// The `count` heaviest keys with their sums, the heaviest first.
     pub(crate) fn heaviest(&self, count: usize) -> Vec<(&[u8], u64)> {
         let mut all: Vec<_> = self.0.iter().map(|(key, sum)| (key.as_slice(), *sum)).collect();
-        all.sort_by_key(|(_, sum)| core::cmp::Reverse(*sum));
+        sort::by_key(&mut all, |(_, sum)| core::cmp::Reverse(*sum));
         all.truncate(count);
         all
     }

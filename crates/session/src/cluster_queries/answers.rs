@@ -3,7 +3,7 @@
 use super::Query;
 use core::cmp::Reverse;
 use core::fmt;
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, sort};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -177,7 +177,7 @@ impl Answers {
             self.node_texts().filter_map(|text| serde_json::from_str(text).ok()).collect();
         let mut keys: Vec<_> =
             searches.iter().filter_map(|search| search["keys"].as_array()).flatten().cloned().collect();
-        keys.sort_by_key(|key| Reverse(key["bytes"].as_u64()));
+        sort::by_key(&mut keys, |key| Reverse(key["bytes"].as_u64()));
         crate::viewers::drop_repeated_keys(&mut keys);
         keys.truncate(LARGEST_KEYS);
         let is_searching = searches.iter().any(|search| search["is_searching"] == true);

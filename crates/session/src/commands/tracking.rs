@@ -5,6 +5,7 @@ use crate::Args;
 use crate::connection::cache::Tracking;
 use crate::connection::{Connection, NOT_INTEGER, Outcome, SYNTAX, integer};
 use core::sync::atomic::Ordering::Relaxed;
+use ringfort_ordered::sort;
 use ringfort_resp::{CommandSpec, ReplyWriter};
 use ringfort_wire::hub::NAME_BYTES_MAX;
 
@@ -187,7 +188,7 @@ impl Connection {
         let tracking = cache.tracking.get_or_insert_default();
         // A repeated CLIENT TRACKING ON adds to the prefixes, and replaces the other options.
         options.prefixes.append(&mut tracking.options.prefixes);
-        options.prefixes.sort_unstable();
+        sort::by(&mut options.prefixes, Ord::cmp);
         options.prefixes.dedup();
         tracking.options = options;
     }

@@ -13,6 +13,7 @@ use super::pubsub::subscribed_names::{EVERYWHERE, SubscribedName};
 use super::split::Factor;
 use super::{Hub, HubClients};
 use crate::link::{LANE_SILENCE_US, LinkId};
+use ringfort_ordered::sort;
 use ringfort_wire::frame;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::hub::HubEvent;
@@ -114,7 +115,7 @@ impl Hub {
                     seal: None,
                     events,
                 });
-                feeds.waiting.sort_by_key(|feed| feed.leader_term);
+                sort::by_key(&mut feeds.waiting, |feed| feed.leader_term);
                 // The map may not show its replica yet.
                 self.carry(link, partition);
             }

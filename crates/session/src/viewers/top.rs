@@ -2,7 +2,7 @@
 //!
 //! The rows stay JSON, because nodes of other versions send other fields. Each gets the name of its `port`.
 
-use ringfort_ordered::{OrderedMap, OrderedSet};
+use ringfort_ordered::{OrderedMap, OrderedSet, sort};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -147,7 +147,7 @@ fn highest(rows: Vec<Value>, field: &str) -> Vec<Value> {
 }
 
 fn sorted(mut rows: Vec<Value>, field: &str) -> Vec<Value> {
-    rows.sort_by(|a, b| number(b, field).total_cmp(&number(a, field)));
+    sort::by(&mut rows, |a, b| number(b, field).total_cmp(&number(a, field)));
     rows
 }
 

@@ -10,7 +10,7 @@ pub use retry::{Retry, is_retryable};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ringfort_cluster::sort;
+use ringfort_ordered::sort;
 use ringfort_resp::reply::Value;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::ClusterMap;

@@ -77,7 +77,7 @@ impl MetaGroup {
             to_worker: 0,
             nonce: None,
         };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = ringfort_net::system::runtime()?;
         Ok(Self { runtime, secret: config.load_peer_secret()?, hello })
     }
 

@@ -2,7 +2,7 @@
 
 use ringfort_client::terminal::escape;
 use ringfort_cluster::node_report::FeedStatus;
-use ringfort_cluster::sort;
+use ringfort_ordered::sort;
 use ringfort_wire::feed::KEEP_MS;
 use ringfort_wire::following::Fence;
 

@@ -1,7 +1,7 @@
 //! Describes the lag of the live imports. Does no I/O.
 
 use ringfort_cluster::node_report::ImportStatus;
-use ringfort_cluster::sort;
+use ringfort_ordered::sort;
 
 use crate::terminal::progress::duration;
 

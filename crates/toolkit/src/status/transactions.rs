@@ -1,7 +1,7 @@
 //! Sums up what the nodes report of transactions over several slots, and describes stuck slots. Does no I/O.
 
 use ringfort_cluster::node_report::{ProxyScript, StuckSlots, Transactions};
-use ringfort_cluster::sort;
+use ringfort_ordered::sort;
 
 use crate::terminal::output::{counted, grouped};
 

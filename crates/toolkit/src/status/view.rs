@@ -5,7 +5,7 @@ use super::merge::{NodeState, NodeStatus, Status};
 use super::{Section, memory, recovery};
 use crate::status::upgrade::Upgrade;
 use crate::terminal::output::{Cell, Column, Paint, Style, bytes, cut, fitted_table, grouped, wrap};
-use ringfort_cluster::sort;
+use ringfort_ordered::sort;
 
 const COLUMNS: [Column<NodeStatus>; 12] = [
     Column { head: "NODE", is_right: false, cell: |node| Cell::plain(&node.id) },

@@ -17,6 +17,7 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
 use ringfort_net::system;
+use ringfort_net::system::spawn_thread;
 use serde_json::{Value, json};
 
 use super::output::{self, bytes, grouped};
@@ -127,7 +128,7 @@ impl Progress {
         };
         let shared = Arc::new(Shared { form, stdout, counts: Arc::default(), phase: Mutex::default() });
         let ((stop, stopped), reported) = (mpsc::channel(), shared.clone());
-        let reporter = std::thread::Builder::new().name("progress".to_owned()).spawn(move || {
+        let reporter = spawn_thread("progress", move || {
             while stopped.recv_timeout(Duration::from_millis(interval_ms)) == Err(RecvTimeoutError::Timeout) {
                 reported.report();
             }

@@ -2,6 +2,7 @@
 //!
 //! The thread also covers the waits that nobody has foreseen, such as a row of timeouts.
 
+use ringfort_net::system::spawn_thread;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -35,7 +36,7 @@ pub fn start() {
     let of_test = ringfort_net::system::test_variable("WAITING_TICK_MS");
     let tick = Duration::from_millis(of_test.and_then(|ms| ms.parse().ok()).unwrap_or(TICK_MS));
     // Without the thread the tool still does its work.
-    let _ = std::thread::Builder::new().name("waiting".to_owned()).spawn(move || {
+    let _ = spawn_thread("waiting", move || {
         loop {
             pause(tick);
             let notice = SILENCE.lock().tick();

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
-use ringfort_cluster::sort;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::shard::backup::{Probe, is_cut};
+use ringfort_ordered::sort;
 use ringfort_ring::PartitionId;
 use ringfort_toolkit::access::cluster::{Cluster, name_of};
 use ringfort_toolkit::access::find::in_parallel;

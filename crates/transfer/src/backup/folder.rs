@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ringfort_cluster::meta::partitions_named;
-use ringfort_cluster::sort;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::files::folder_of;
 use ringfort_engine::folder::StoppedFolder;
@@ -15,6 +14,7 @@ use ringfort_engine::log::{Identity, LastStop, Standing, stored_id};
 use ringfort_engine::shard::backup::{
     FileError, ReplayError, StoredCut, StoredLog, StoredPartitions, StoredReplica,
 };
+use ringfort_ordered::sort;
 use ringfort_resp::level;
 use ringfort_resp::reply::Value;
 use ringfort_toolkit::status::following::databases_named;

@@ -11,6 +11,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ringfort_client::terminal::escape;
+use ringfort_net::system::spawn_thread;
 use ringfort_resp::ErrorClass;
 use ringfort_resp::reply::Value;
 use ringfort_ring::PartitionId;
@@ -60,8 +61,7 @@ impl Pins {
             let ((stop, stopped), released) = (mpsc::channel(), Arc::clone(&pins.released));
             let keeper =
                 Keeper { node: node.clone(), splits, backup: cut.backup, pins: requests(node), released };
-            let thread =
-                std::thread::Builder::new().name("pins".to_owned()).spawn(move || keeper.run(&stopped))?;
+            let thread = spawn_thread("pins", move || keeper.run(&stopped))?;
             pins.threads.push((stop, thread));
         }
         let mut outcomes: Vec<_> =

@@ -2,10 +2,9 @@
 
 use anyhow::Context as _;
 use ringfort_client::routes::Pool;
-use ringfort_cluster::sort;
 use ringfort_engine::shard::backup::{Replay, ReplayError};
 use ringfort_engine::shard::machine::PartitionMachine;
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, sort};
 use ringfort_resp::reply::Value;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_toolkit::access::cluster::{Cluster, name_of};

@@ -5,9 +5,8 @@
 //! # Invariants
 //! - A key that has differed in the same way at every look is never let through for lack of time.
 
+use ringfort_ordered::sort;
 use std::time::Duration;
-
-use ringfort_cluster::sort;
 
 use super::{Omission, Omissions, Tolerance};
 use crate::compare::{Comparison, Databases, Detail, Difference, Finding, Key, Options, Side, Verdict};

@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ringfort_cluster::sort;
 use ringfort_engine::clock::{Clock as _, SystemClock};
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, sort};
 use ringfort_resp::Value;
 use ringfort_ring::NodeId;
 use ringfort_toolkit::access::client::Client;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use parking_lot::{Condvar, Mutex};
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_net::system::spawn_thread;
 use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_toolkit::access::cluster::Cluster;
@@ -106,7 +107,7 @@ impl Shared {
         let shared = Arc::clone(self);
         // With a box, the large code that starts a thread is compiled once.
         let work: Box<dyn FnOnce() + Send> = Box::new(move || work(&shared));
-        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(work);
+        let thread = spawn_thread(name, work);
         thread.map(drop).context("cannot start a thread")
     }
 

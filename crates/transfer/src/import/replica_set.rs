@@ -7,8 +7,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ringfort_cluster::sort;
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, sort};
 use ringfort_toolkit::access::find::in_parallel;
 use ringfort_toolkit::process::pause;
 

@@ -21,10 +21,9 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
-use ringfort_cluster::sort;
 use ringfort_engine::files::{self, ReplaceOptions};
 use ringfort_net::system::random;
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, sort};
 use ringfort_store::DATABASES;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::feed::StateId;

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use parking_lot::{Mutex, MutexGuard};
+use ringfort_net::system::spawn_thread;
 use ringfort_toolkit::access::client::AccessDenied;
 use ringfort_toolkit::access::cluster::{Cluster, Retry};
 use ringfort_toolkit::process;
@@ -78,10 +79,7 @@ impl Loader<'_> {
             self.progress.warn(&format!("--merge keeps what an interrupted restore has left in {named}"));
         }
         let registry = Registry::of(self.leaders.addresses());
-        std::thread::Builder::new()
-            .name("probes".to_owned())
-            .spawn(move || answer_probes(registry, id))
-            .context("cannot start a thread")?;
+        spawn_thread("probes", move || answer_probes(registry, id)).context("cannot start a thread")?;
         self.leaders.set_import_id(id);
         wait_for_partitions(&map)?;
         Ok(claim)

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::Path;
 
-use ringfort_cluster::sort;
+use ringfort_ordered::sort;
 use ringfort_rdb::{FileError, ReadError};
 
 use super::quoted;

@@ -12,6 +12,7 @@ use std::thread::JoinHandle;
 use anyhow::Context as _;
 use crossbeam::channel::{Sender, bounded};
 use parking_lot::Mutex;
+use ringfort_net::system::spawn_thread;
 use ringfort_ordered::OrderedMap;
 use ringfort_rdb::Value;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
@@ -151,7 +152,7 @@ impl Writer {
         let spawn = |_| {
             let (batches, mut connections, first_error) = (batches.clone(), own.sibling(), error.clone());
             let (skipped, written) = (skipped.clone(), written.clone());
-            std::thread::Builder::new().name("load".to_owned()).spawn(move || {
+            spawn_thread("load", move || {
                 if let Err(error) = batches.iter().try_for_each(|(database, open)| {
                     open.write(database, &mut connections, skipped.as_deref())?;
                     written.add(open.keys.len() as u64, open.encoded.bytes.len() as u64);

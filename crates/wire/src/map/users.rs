@@ -11,7 +11,7 @@ use super::ClusterMap;
 use crate::acl::{Change, DEFAULT_USER, OPEN_LINE, PasswordHash, USERS_BYTES_MAX, USERS_MAX, User};
 use crate::meta::MetaError;
 use crate::settings::REQUIREPASS;
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, sort};
 use ringfort_resp::commands;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -61,7 +61,7 @@ impl ClusterMap {
     pub fn user_names(&self) -> Vec<&str> {
         let stored = self.state().users.iter().flat_map(|users| users.by_name.keys());
         let mut names: Vec<&str> = stored.map(String::as_str).chain([DEFAULT_USER]).collect();
-        names.sort_unstable();
+        sort::by(&mut names, Ord::cmp);
         names.dedup();
         names
     }

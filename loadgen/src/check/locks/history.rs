@@ -2,6 +2,7 @@
 
 use super::Locks;
 use crate::check::history::{Time, Violations};
+use ringfort_ordered::sort;
 
 /// Later requests that must have been granted before a waiter that gets nothing counts as left behind. A few may overtake
 /// it around a failover.
@@ -78,7 +79,7 @@ impl History {
     /// Counts the grants that were answered before one with a lower or equal token was asked for, or had ended.
     fn overlaps(&self) -> u64 {
         let mut grants = self.grants.clone();
-        grants.sort_by_key(|grant| grant.token);
+        sort::by_key(&mut grants, |grant| grant.token);
         let (mut overlaps, mut free_from, mut last_token) = (0, 0, 0);
         for grant in grants {
             overlaps += u64::from(grant.answered < free_from || grant.token == last_token);

@@ -1,7 +1,6 @@
 //! Recovers a cluster whose meta group has lost its majority. [`ringfort_cluster::meta::successor`] describes the protocol.
 
-use ringfort_cluster::sort;
-use ringfort_ordered::OrderedSet;
+use ringfort_ordered::{OrderedSet, sort};
 use ringfort_resp::level::OLDEST_SERVED;
 use std::time::Duration;
 

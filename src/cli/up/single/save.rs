@@ -15,9 +15,9 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use anyhow::Context as _;
-use ringfort_cluster::sort;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::files::{self, PathContext as _};
+use ringfort_ordered::sort;
 use ringfort_rdb::payload::Checksum;
 use ringfort_session::{Persistence, SaveJob, Saves};
 use ringfort_toolkit::access::find::OWN_SERVER;

@@ -1,5 +1,6 @@
 //! Reports the server's state to systemd, as in `sd_notify(3)`.
 
+use ringfort_net::system::spawn_thread;
 use std::convert::Infallible;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
@@ -47,7 +48,7 @@ impl Systemd {
                 systemd.notify(EXTEND_TIMEOUT);
             }
         };
-        let thread = std::thread::Builder::new().name("systemd".to_owned()).spawn(extend);
+        let thread = spawn_thread("systemd", extend);
         thread.inspect_err(|error| tracing::warn!(%error, "cannot extend the timeout of systemd")).ok()?;
         Some(Busy { _running: running })
     }

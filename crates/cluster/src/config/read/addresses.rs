@@ -1,11 +1,11 @@
 //! The checks across all listen addresses of a file.
 
+use ringfort_ordered::sort;
 use std::net::SocketAddr;
 
 use super::{Reader, Section};
 use crate::config::values::is_loopback;
 use crate::config::{Hosts, NO_ADDRESS};
-use crate::sort;
 
 /// A listen address and its purpose.
 pub(super) struct Address {

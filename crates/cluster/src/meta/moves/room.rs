@@ -5,8 +5,7 @@
 //! are least busy start first: every node receives one replica and sends one before any node does two of either. This
 //! is greedy edge colouring of the graph of senders and receivers, as in open-shop scheduling without lookahead.
 
-use crate::sort;
-use ringfort_ordered::{OrderedMap, OrderedSet};
+use ringfort_ordered::{OrderedMap, OrderedSet, sort};
 use ringfort_ring::{NodeId, ReplicaSet};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::{MapGroup, MapNode, MapReplica};

@@ -8,7 +8,7 @@ use crate::meta::leaders::Succession;
 use crate::meta::moves::aim_of;
 use crate::meta::partitions_named;
 use crate::meta::zones::ZoneLoss;
-use crate::sort;
+use ringfort_ordered::sort;
 use ringfort_resp::counted;
 use ringfort_ring::{NodeId, Placement, ReplicaSet};
 use ringfort_wire::ClusterMap;

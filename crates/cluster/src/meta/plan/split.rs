@@ -4,8 +4,7 @@ use super::{Difference, ObservedCluster, ObservedGroup, Plan, Refusal, Wanted, p
 use crate::config::Place;
 use crate::meta::leaders::Succession;
 use crate::meta::{partitions_named, split};
-use crate::sort;
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, sort};
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::LeaderPreference;

@@ -13,7 +13,7 @@
 mod detached;
 
 use detached::DetachedReplies;
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, sort};
 use ringfort_resp::Rules;
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
 use ringfort_wire::request::{SESSION_WINDOW, SESSIONS_MAX};
@@ -312,7 +312,7 @@ impl Sessions {
         }
         let mut sessions: Vec<_> =
             self.by_id.iter_mut().filter(|(id, s)| **id != spared && s.bytes != 0).collect();
-        sessions.sort_by_key(|(_, session)| session.used_ms);
+        sort::by_key(&mut sessions, |(_, session)| session.used_ms);
         for (_, session) in sessions {
             if self.held_bytes <= bytes_max {
                 break;

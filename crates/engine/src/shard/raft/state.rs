@@ -4,7 +4,7 @@ use super::convert::from_raft;
 use super::{ELECTION_TICKS_MAX, Raft};
 use crate::log::LogEntry;
 use raft::{GetEntriesContext, StateRole};
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, sort};
 
 /// Progress of one follower as its leader sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -140,7 +140,7 @@ impl Raft {
                 is_fit: self.fitness_of(replica).is_fit(),
             })
             .collect();
-        all.sort_unstable_by_key(|f| f.replica);
+        sort::by_key(&mut all, |f| f.replica);
         all
     }
 }

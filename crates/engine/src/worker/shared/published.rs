@@ -7,7 +7,7 @@ use crate::worker::status::{DatabaseSizes, WorkerStatus};
 use crate::worker::worker_of;
 use parking_lot::Mutex;
 use ringfort_cluster::node_report::{ProxyScript, StuckSlots};
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, sort};
 use ringfort_wire::GroupId;
 use ringfort_wire::counters::{Counters, DatabaseCounters, Table as _};
 use ringfort_wire::leads::LeaderTerm;
@@ -70,7 +70,7 @@ impl Shared {
     pub fn statuses(&self) -> Vec<GroupStatus> {
         let mut all: Vec<_> =
             self.published.iter().flat_map(|it| it.replicas.lock().groups.clone()).collect();
-        all.sort_by_key(|status| status.id);
+        sort::by_key(&mut all, |status| status.id);
         all
     }
 

@@ -3,6 +3,7 @@
 use super::Shared;
 use crate::worker::worker_of;
 use ringfort_cluster::meta::form::NOT_FORMED;
+use ringfort_ordered::sort;
 use ringfort_ring::{NodeId, PartitionId, Slot};
 use ringfort_session::counters::DataStats;
 use ringfort_session::{Host, Keyspace, ProcessInfo, RingfortQuery, map_json};
@@ -232,7 +233,7 @@ impl Host for View {
 fn digest_json(shared: &Shared) -> serde_json::Value {
     shared.digests_asked.fetch_add(1, Ordering::Relaxed);
     let mut all: Vec<_> = shared.published.iter().flat_map(|it| it.digests.lock().clone()).collect();
-    all.sort_unstable();
+    sort::by(&mut all, Ord::cmp);
     let group = |(id, applied, digest): (GroupId, u64, u64)| {
         let partition = id.partition().map(|p| p.0);
         json!({ "partition": partition, "applied": applied, "digest": format!("{digest:016x}") })

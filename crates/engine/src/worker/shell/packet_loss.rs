@@ -2,7 +2,7 @@
 
 use super::Shell;
 use ringfort_net::SentSegments;
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, sort};
 
 /// Time between two samples, each of which takes a system call for every link.
 pub(super) const SAMPLE_US: u64 = 500_000;
@@ -44,7 +44,7 @@ fn lost_to_peer(links: &[SentSegments]) -> u64 {
 
 /// The time that was lost to more than half of the peers, and to at least two. Losses to one peer may be that peer's fault.
 fn lost_to_most(mut by_peer: Vec<u64>) -> u64 {
-    by_peer.sort_unstable();
+    sort::by(&mut by_peer, Ord::cmp);
     if by_peer.len() < 2 { 0 } else { by_peer[(by_peer.len() - 1) / 2] }
 }
 

@@ -12,6 +12,7 @@ use crate::shard::raft::TICK_MS;
 use anyhow::Context as _;
 use ringfort_net::link::{DetachedLink, Link};
 use ringfort_net::peer::is_refusal;
+use ringfort_net::system::spawn_thread;
 use ringfort_wire::FrameKind;
 use ringfort_wire::frame::{self, Reader, put_bytes};
 use ringfort_wire::hello::Channel;
@@ -42,10 +43,10 @@ pub(super) struct Transfers {
 
 impl Transfers {
     pub(super) fn start(worker: u16) -> io::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = ringfort_net::system::runtime()?;
         let handle = runtime.handle().clone();
         let (life, ended) = oneshot::channel();
-        let thread = std::thread::Builder::new().name(format!("transfer-{worker}")).spawn(move || {
+        let thread = spawn_thread(&format!("transfer-{worker}"), move || {
             // Nothing is ever sent: the error of the dropped sender is the signal to stop.
             let _ = runtime.block_on(ended);
         })?;

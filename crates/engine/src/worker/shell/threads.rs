@@ -7,6 +7,7 @@ use super::{Inbox, Input};
 use crate::clock::{Clock as _, SystemClock};
 use crate::log::append::AppendThread;
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
+use ringfort_net::system::spawn_thread;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,7 @@ pub(super) fn job_thread(
 ) -> io::Result<(Sender<Job>, std::thread::JoinHandle<()>)> {
     let (sender, queue) = crossbeam::channel::unbounded::<Job>();
     let inbox = Arc::clone(inbox);
-    let thread = std::thread::Builder::new().name(name).spawn(move || {
+    let thread = spawn_thread(&name, move || {
         let mut next = queue.recv().ok();
         while let Some(job) = next {
             let has_time = matches!(job, Job::Write { is_pressing: false, .. });
@@ -45,7 +46,7 @@ pub(super) fn append_thread(
 ) -> io::Result<(Box<dyn AppendThread>, std::thread::JoinHandle<()>)> {
     let (appends, queue) = crossbeam::channel::bounded::<Box<dyn FnOnce() + Send>>(1);
     let (report, ended) = crossbeam::channel::bounded(1);
-    let thread = std::thread::Builder::new().name(name).spawn(move || {
+    let thread = spawn_thread(&name, move || {
         for append in queue {
             append();
             let _ = report.send(());

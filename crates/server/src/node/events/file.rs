@@ -3,6 +3,7 @@
 use ringfort_engine::files::{self, Readers, ReplaceOptions};
 use ringfort_engine::folder::layout::EVENTS_FILE;
 use ringfort_net::event;
+use ringfort_net::system::spawn_thread;
 use ringfort_net::{decode_events, encode_events, until_next_look};
 use ringfort_session::journal;
 use std::fs::File;
@@ -59,7 +60,7 @@ impl EventFile {
     async fn store(&self) -> anyhow::Result<()> {
         let (path, events) = (self.path.clone(), journal().newest(usize::MAX));
         let (sender, result) = oneshot::channel();
-        std::thread::Builder::new().name("events".to_owned()).spawn(move || {
+        spawn_thread("events", move || {
             let options = ReplaceOptions { readers: Readers::Owner, ..ReplaceOptions::default() };
             let temporary = path.with_file_name(format!("{EVENTS_FILE}.tmp"));
             drop(sender.send(files::replace(&path, &temporary, &encode_events(&events), options)));

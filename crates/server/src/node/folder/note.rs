@@ -12,6 +12,7 @@
 use crate::platform;
 use ringfort_cluster::folders::Progress;
 use ringfort_engine::files::{self, PathContext as _};
+use ringfort_ordered::sort;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
@@ -109,7 +110,7 @@ fn remove_oldest(folder: &Path, kept: usize) {
     }
     let dated = |path: PathBuf| Some((path.symlink_metadata().ok().filter(is_own)?.modified().ok()?, path));
     let mut notes: Vec<_> = paths.into_iter().filter_map(dated).collect();
-    notes.sort();
+    sort::by(&mut notes, Ord::cmp);
     for (_, path) in notes.iter().rev().skip(kept) {
         if matches!(files::lock_shared(path), Ok(Ok(_))) {
             let _ = fs::remove_file(path);

@@ -22,7 +22,7 @@ use ringfort_engine::folder::layout::{
 use ringfort_engine::folder::{Identity, checksum, read_map};
 use ringfort_engine::log::names::is_log_file;
 use ringfort_net::event;
-use ringfort_ordered::OrderedSet;
+use ringfort_ordered::{OrderedSet, sort};
 use ringfort_ring::NodeId;
 use rustix::fs::Access;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -163,7 +163,7 @@ impl<'a> Rebuild<'a> {
         }
         let mut state_files = layout::paths(self.folder, layout::is_state_file)?;
         // Move the map last, because `ringfort up` takes it as the sign that the folder still holds data.
-        state_files.sort_by_key(|file| file.ends_with(MAP_FILE));
+        sort::by_key(&mut state_files, |file| file.ends_with(MAP_FILE));
         state_files.iter().try_for_each(|file| self.move_entry(file, file))?;
         // Move the marker only once all other renames are durable.
         self.sync_renames()?;

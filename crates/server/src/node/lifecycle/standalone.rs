@@ -96,7 +96,7 @@ pub fn run_standalone(
     on_ready: Box<dyn FnOnce() -> anyhow::Result<()> + '_>,
     on_stop: Box<dyn FnOnce() + '_>,
 ) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = ringfort_net::system::runtime()?;
     LocalSet::new().block_on(&runtime, async {
         let mut signals = StopSignals::new()?;
         let mut hang_up = signal(SignalKind::hangup())?;

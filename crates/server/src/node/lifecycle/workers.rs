@@ -8,6 +8,7 @@ use ringfort_engine::shard::limits::Limits;
 use ringfort_engine::worker::WorkerOptions;
 use ringfort_engine::worker::core::{COMPACT_BYTES_MIN, DISK_FREE_MIN};
 use ringfort_engine::worker::shell::{self, Inbox, ShellOptions};
+use ringfort_net::system::spawn_thread;
 use ringfort_wire::ClusterMap;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -65,7 +66,7 @@ impl Workers {
                 inboxes: inboxes.clone(),
             };
             let (ready, end, may_work) = (ready.clone(), end.clone(), Arc::clone(may_work));
-            std::thread::Builder::new().name(format!("worker-{worker}")).spawn(move || {
+            spawn_thread(&format!("worker-{worker}"), move || {
                 let folder = options.folder.clone();
                 let result = shell::run(options, || {
                     let _ = ready.blocking_send(());

@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use parking_lot::Mutex;
 use ringfort_client::terminal::escape;
 use ringfort_cluster::config::{Config, NodeConfig};
-use ringfort_cluster::sort;
+use ringfort_ordered::sort;
 use ringfort_ring::NodeId;
 use serde::Deserialize;
 use serde_json::Value as Json;

@@ -4,11 +4,10 @@
 //! compared with another. All other partitions end by their log time.
 
 use ringfort_cluster::meta::partitions_named;
-use ringfort_cluster::sort;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::log::Standing;
 use ringfort_engine::shard::backup::{LogPlace, LoggedFlush, ReplayError, StoredPartitions, StoredReplica};
-use ringfort_ordered::OrderedSet;
+use ringfort_ordered::{OrderedSet, sort};
 use ringfort_ring::PartitionId;
 use ringfort_session::Event;
 use ringfort_toolkit::terminal::output::grouped;

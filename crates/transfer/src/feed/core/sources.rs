@@ -4,9 +4,8 @@
 //! only a leader can tell that there is nothing more. So a partition moves on through its replicas until it finds that.
 
 use bytes::Bytes;
-use ringfort_cluster::sort;
 use ringfort_engine::clock::Now;
-use ringfort_ordered::OrderedSet;
+use ringfort_ordered::{OrderedSet, sort};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::feed::{Answer, Cursor, Position, Progress};

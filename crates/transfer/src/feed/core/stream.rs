@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use ringfort_engine::clock::Now;
+use ringfort_ordered::sort;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::feed::{Answer, Cursor, History, Position, StateId};
@@ -299,7 +300,7 @@ impl Feed {
         let first = XxHash3_64::oneshot(&self.reads.to_le_bytes()) as usize % cursors.len().max(1);
         cursors.rotate_left(first);
         // One large entry is finished before the next begins, which bounds their memory.
-        cursors.sort_by_key(|cursor| cursor.offset == 0);
+        sort::by_key(&mut cursors, |cursor| cursor.offset == 0);
         cursors
     }
 

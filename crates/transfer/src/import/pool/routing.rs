@@ -3,6 +3,7 @@
 //! twemproxy asks no other server. So a copy elsewhere is *stranded*: no client can read, change or delete it. Such copies
 //! stay behind when a pool grows, and when an ejected server returns.
 
+use ringfort_ordered::sort;
 use std::sync::Arc;
 
 use super::hash::{Chars, Hash, md5_words};
@@ -53,7 +54,7 @@ impl Routing {
         mut shards: Vec<Shard>,
     ) -> Self {
         // twemproxy orders the shards by their names, the shorter ones first, and not as the file lists them.
-        shards.sort_by(|one, other| (one.name.len(), &one.name).cmp(&(other.name.len(), &other.name)));
+        sort::by(&mut shards, |one, other| (one.name.len(), &one.name).cmp(&(other.name.len(), &other.name)));
         let total_weight = shards.iter().map(|shard| u64::from(shard.weight)).sum();
         let (positions, points) = match distribution {
             Distribution::Ketama => (1 << 32, ketama_points(&shards, total_weight)),
@@ -91,7 +92,7 @@ fn ketama_points(shards: &[Shard], total_weight: u64) -> Vec<Point> {
             points.extend(words.map(|word| Point { position: word.into(), server: *server }));
         }
     }
-    points.sort_by_key(|point| point.position);
+    sort::by_key(&mut points, |point| point.position);
     points
 }
 

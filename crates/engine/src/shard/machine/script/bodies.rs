@@ -6,7 +6,7 @@
 
 use crate::shard::machine::{legacy, parse};
 use ringfort_lua::{Pool, Script, Sha};
-use ringfort_ordered::{OrderedMap, OrderedSet};
+use ringfort_ordered::{OrderedMap, OrderedSet, sort};
 use ringfort_resp::{Command, ReplyWriter, Rules};
 use ringfort_session::script_cache::{Reach, Traits};
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
@@ -226,7 +226,7 @@ impl Bodies {
     /// Evicts the least recently used scripts until at most `bytes_max` are loaded. The name breaks ties.
     fn evict(&mut self, bytes_max: usize) {
         let mut by_use: Vec<_> = self.loaded.iter().map(|(name, loaded)| (loaded.used_at, *name)).collect();
-        by_use.sort_unstable();
+        sort::by(&mut by_use, Ord::cmp);
         for (_, name) in by_use {
             if self.loaded_bytes <= bytes_max {
                 break;

@@ -17,7 +17,7 @@ use crate::worker::exchange::Item;
 use crate::worker::recording::FeedReport;
 use crate::worker::shared::Shared;
 use recordings::{Recordings, position_of};
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, sort};
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_wire::feed::{BACKLOG_SIZE, FEEDS_MAX, HAS_FEED, KEEP_MS, Kept, Position, Request};
 use ringfort_wire::{ClusterMap, GroupId, MetaChange};
@@ -133,7 +133,7 @@ impl Feeds {
                 return cx.ports.reply_bytes(origin, error.as_bytes());
             }
             Request::Keep { feed, mut positions, report } => {
-                positions.sort_unstable();
+                sort::by(&mut positions, Ord::cmp);
                 previous = self.known.insert(feed, Feed { kept_ticks: cx.time.ticks(), positions, report });
                 self.awaited_until =
                     self.awaited_until.map(|until| until.min(cx.time.ticks() + OTHER_FEEDS_TICKS));

@@ -10,6 +10,7 @@ use crate::shard::Group;
 use crate::shard::recording::{Recording, RecordingAccount};
 use crate::worker::core::context::groups::Groups;
 use crate::worker::shared::Shared;
+use ringfort_ordered::sort;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::feed::{History, Position};
 use ringfort_wire::map::split;
@@ -193,7 +194,7 @@ impl Recordings {
         }
         let machines = groups.iter_mut().filter_map(Group::partition_mut);
         let mut unfinished: Vec<_> = machines.map(|it| (it.unfinished_effect_bytes() as u64, it)).collect();
-        unfinished.sort_by_key(|(bytes, _)| *bytes);
+        sort::by_key(&mut unfinished, |(bytes, _)| *bytes);
         while oldest.is_empty()
             && self.excess(shared) != 0
             && let Some((bytes @ 1.., machine)) = unfinished.pop()

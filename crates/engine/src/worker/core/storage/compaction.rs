@@ -17,6 +17,7 @@ use crate::log::{LogError, RewriteRead, parse_stored_id};
 use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
 use crate::worker::core::{Context, HOUSEKEEPING_TICKS, Job};
+use ringfort_ordered::sort;
 use ringfort_wire::{ClusterMap, GroupId};
 
 /// Ticks between two checks of the free disk space (100 ms). While it is short, every tick checks it.
@@ -134,7 +135,7 @@ impl Storage {
         }
         // If not all snapshots fit, those should come first that free the most for the space that they take.
         let mut groups: Vec<_> = gains().collect();
-        groups.sort_by_key(|(group, gain)| gain / group.next_snapshot().growth().max(1));
+        sort::by_key(&mut groups, |(group, gain)| gain / group.next_snapshot().growth().max(1));
         let waiting: Vec<u16> = groups.iter().map(|(group, _)| group.id().0).collect();
         ringfort_net::event!(
             DEBUG,

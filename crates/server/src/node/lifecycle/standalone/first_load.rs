@@ -10,6 +10,7 @@ use crate::node::listeners::{self, ClientAcceptor};
 use anyhow::Context as _;
 use ringfort_cluster::node_report::NodeState;
 use ringfort_engine::worker::shell::Inbox;
+use ringfort_net::system::spawn_thread;
 use ringfort_ordered::OrderedMap;
 use ringfort_wire::PeerSecret;
 use ringfort_wire::settings::{MAXMEMORY, REQUIREPASS};
@@ -53,10 +54,7 @@ pub(super) async fn run(
     let peer_secret = control.secret.clone();
     // Nobody joins the thread, so that a signal need not wait for a long load.
     let write = move || drop(sender.send(load.write(&url, peer_secret).map(|()| load)));
-    std::thread::Builder::new()
-        .name("first-load".to_owned())
-        .spawn(write)
-        .context("cannot start a thread")?;
+    spawn_thread("first-load", write).context("cannot start a thread")?;
     let load = written.await.context("the load has ended without a result")??;
 
     acceptors.shutdown().await;

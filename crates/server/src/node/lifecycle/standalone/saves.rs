@@ -7,6 +7,7 @@ use ringfort_engine::worker::shell::{Inbox, Input};
 use ringfort_net::event;
 use ringfort_net::process;
 use ringfort_net::stream::ClientSocket;
+use ringfort_net::system::spawn_thread;
 use ringfort_session::clients::Clients;
 use ringfort_session::{FinalSave, SaveJob, Saves};
 use ringfort_wire::ClusterMap;
@@ -82,7 +83,7 @@ pub(super) fn start(server: OwnServer, saves: Arc<Saves>, mut save: Save) -> any
             saves.serve_next(|| save_once(Arc::clone(&saves)));
         }
     };
-    std::thread::Builder::new().name("save".to_owned()).spawn(serve).context("cannot start a thread")?;
+    spawn_thread("save", serve).context("cannot start a thread")?;
     Ok(())
 }
 

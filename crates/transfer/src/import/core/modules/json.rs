@@ -3,8 +3,8 @@
 //! Each path is marked with the source's [`Meaning`], by which the store follows or refuses all that depends on the document.
 //! What depends only on the command's words is decided here.
 
-use ringfort_cluster::sort;
 use ringfort_json::{Error, Meaning, Path, PathOptions, Syntax, at_once, for_long_numbers};
+use ringfort_ordered::sort;
 use ringfort_resp::commands::is_option;
 use ringfort_resp::{Command, parse_i64};
 
