@@ -5,10 +5,10 @@ use std::io::{self, Write as _};
 
 use serde::Serialize;
 
-use crate::conn;
-use crate::load::stats::{Counts, Latency, Point};
-use crate::load::{self, LoadError, Summary, Target};
-use crate::routes::Routes;
+use ringfort_load::conn;
+use ringfort_load::routes::Routes;
+use ringfort_load::stats::{Counts, Latency, Point};
+use ringfort_load::{self as load, LoadError, Summary, Target};
 
 /// Maximum number of rounds. Each keeps a histogram of a third of a megabyte.
 const ROUNDS_MAX: usize = 100;

@@ -17,7 +17,7 @@ use ringfort_resp::write_command;
 use serde::Serialize;
 
 use super::history::{History, Kind, ObjectId};
-use crate::rng::Rng;
+use ringfort_load::rng::Rng;
 
 /// Number of banks of each layout: enough that every node of a small cluster leads some of them.
 const BANKS: usize = 16;

@@ -10,9 +10,9 @@ use super::bank::{Layout, Transaction, Transfer, accounts, balance};
 use super::client::{BACK_OFF, CONNECT_MAX, call, is_refusal};
 use super::history::{ObjectId, Outcome, Phase, Sender};
 use super::{Shared, VERIFY_MAX};
-use crate::conn::Conn;
-use crate::reply::Reply;
-use crate::rng::Rng;
+use ringfort_load::conn::Conn;
+use ringfort_load::reply::Reply;
+use ringfort_load::rng::Rng;
 
 /// Audits every bank a final time, and then deletes its accounts unless they are to be kept.
 pub(super) async fn close_banks(shared: &RefCell<Shared>) {

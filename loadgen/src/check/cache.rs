@@ -15,8 +15,8 @@ use super::leader_writes::call;
 use super::plan::bucket_of;
 use super::register::Register;
 use super::{RECORDED_MAX, Shared};
-use crate::reply::Reply;
-use crate::rng::Rng;
+use ringfort_load::reply::Reply;
+use ringfort_load::rng::Rng;
 
 /// One write in this many is a DEL.
 const DELETE_ONE_IN: u64 = 4;

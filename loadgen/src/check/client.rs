@@ -14,9 +14,9 @@ use super::bank_client::BankClient;
 use super::history::{Kind, ObjectId, Operation, Outcome, Sender};
 use super::plan::EntryId;
 use super::{Shared, appends};
-use crate::conn::Conn;
-use crate::reply::Reply;
-use crate::rng::Rng;
+use ringfort_load::conn::Conn;
+use ringfort_load::reply::Reply;
+use ringfort_load::rng::Rng;
 
 /// Pause after a failure. It is short because it limits how precisely the end of an outage is measured.
 pub(super) const BACK_OFF: Duration = Duration::from_millis(5);

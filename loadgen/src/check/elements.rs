@@ -6,8 +6,8 @@ use ringfort_resp::reply::array_elements;
 use ringfort_resp::write_command;
 
 use super::history::{Kind, Outcome, Phase, Time, Violations};
-use crate::reply::{self, Reply};
-use crate::rng::Rng;
+use ringfort_load::reply::{self, Reply};
+use ringfort_load::rng::Rng;
 
 /// A key is replaced after this many writes, because each read is compared with all of its elements.
 const WRITES_MAX: u64 = 1024;

@@ -11,7 +11,7 @@ use super::mixed::Mixed;
 use super::queue::{Call, Queue};
 use super::register::Register;
 use crate::linear::Fault;
-use crate::reply::Reply;
+use ringfort_load::reply::Reply;
 
 /// Nanoseconds since the run began.
 pub type Time = u64;

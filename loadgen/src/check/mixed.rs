@@ -3,8 +3,8 @@
 
 use super::history::{Outcome, Phase, Time, Violations};
 use crate::linear::{self, Answer, Call, Fault, Op};
-use crate::reply::Reply;
-use crate::rng::Rng;
+use ringfort_load::reply::Reply;
+use ringfort_load::rng::Rng;
 
 /// A key is replaced after this many writes, because its whole history is kept until the end of the run.
 const WRITES_MAX: usize = 1024;

@@ -82,11 +82,11 @@ use serde::Serialize;
 use tokio::task::JoinHandle;
 
 use crate::nemesis;
-use crate::routes::Routes;
 use bank::Banks;
 use history::{History, Kind, ObjectId, Operation, Outcome, Phase};
 use outage::Outages;
 use plan::Plan;
+use ringfort_load::routes::Routes;
 
 pub use appends::Order;
 pub use bank::{CrossSlot, Transactions};

@@ -3,7 +3,7 @@
 use super::Options;
 use super::history::{History, Kind, ObjectId};
 use super::outage::BUCKETS;
-use crate::rng::Rng;
+use ringfort_load::rng::Rng;
 
 /// Share of keys that all clients write, in percent.
 const SHARED_PERCENT: u64 = 25;

@@ -12,7 +12,7 @@ use super::bank::Layout;
 use super::client::{BACK_OFF, CONNECT_MAX, exchange};
 use super::history::Kind;
 use super::{CheckError, FIRST_CONNECT_MAX, Options};
-use crate::conn::Conn;
+use ringfort_load::conn::Conn;
 
 /// The optional kinds of keys. Each has its name in the report, and a probe: a write that changes nothing, given as the
 /// command and the arguments after the key.

@@ -5,8 +5,8 @@ use ringfort_resp::write_command;
 
 use super::elements::{decode_name, encode_name, text};
 use super::history::{Outcome, Phase, Violations};
-use crate::reply::Reply;
-use crate::rng::Rng;
+use ringfort_load::reply::Reply;
+use ringfort_load::rng::Rng;
 
 /// A key is replaced after this many writes, because each reply is compared with all of its jobs.
 const WRITES_MAX: usize = 512;

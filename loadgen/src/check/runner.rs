@@ -17,9 +17,9 @@ use super::{
     CheckError, FIRST_CONNECT_MAX, KINDS, Locks, Options, Order, RECORDED_MAX, Report, Shared, appends,
     bank_client, cache, client, delivery, join, leader_writes, locks, probe, verify,
 };
-use crate::conn::{Boxed, Conn};
 use crate::nemesis::Nemesis;
-use crate::routes::Routes;
+use ringfort_load::conn::{Boxed, Conn};
+use ringfort_load::routes::Routes;
 
 /// Runs a check on a thread of its own, and blocks until the final reads are done. The clients stop early when
 /// `end` completes.
@@ -235,7 +235,7 @@ async fn connect_once(options: &Options) -> Result<Option<Routes>, CheckError> {
 /// Returns a unique ID for this run, so that it never touches the keys of another.
 fn run_id(seed: u64) -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_nanos() as u64);
-    crate::rng::mix(since_epoch ^ (u64::from(std::process::id()) << 40)) ^ seed
+    ringfort_load::rng::mix(since_epoch ^ (u64::from(std::process::id()) << 40)) ^ seed
 }
 
 async fn show_progress(shared: Rc<RefCell<Shared>>) {

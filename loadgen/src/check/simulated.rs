@@ -8,8 +8,8 @@ use ringfort_resp::write_command;
 
 use super::history::{History, Kind, ObjectId, Operation, Outcome, Phase, Sender, Violations};
 use crate::linear::{self, Op};
-use crate::reply::Reply;
-use crate::rng::Rng;
+use ringfort_load::reply::Reply;
+use ringfort_load::rng::Rng;
 
 const CLIENTS: usize = 4;
 const STEPS: usize = 400;

@@ -3,7 +3,7 @@
 use super::client::is_refusal;
 use super::history::{History, Kind, ObjectId, Operation, Outcome, Phase, Sender, Time, Violations};
 use super::list::encode_token;
-use crate::reply::Reply;
+use ringfort_load::reply::Reply;
 
 /// The history of one key, with timestamps chosen by the test.
 struct Script {

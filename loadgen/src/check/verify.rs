@@ -13,8 +13,8 @@ use ringfort_resp::write_command;
 use super::client::{CONNECT_MAX, exchange};
 use super::history::{History, ObjectId, Outcome, Phase, Sender};
 use super::{Shared, VERIFY_MAX};
-use crate::conn::Conn;
-use crate::reply::Reply;
+use ringfort_load::conn::Conn;
+use ringfort_load::reply::Reply;
 
 /// Number of keys read or deleted in one batch.
 const BATCH: usize = 64;

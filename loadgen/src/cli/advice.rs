@@ -6,10 +6,10 @@ use ringfort_client::terminal::escape;
 use ringfort_client::{Endpoint, Login};
 use ringfort_resp::ErrorClass;
 
-use crate::load::workload::{Commands, ELEMENTS, Span};
-use crate::load::ycsb::Form;
-use crate::load::{Options, Summary, Target};
-use crate::server;
+use ringfort_load::server;
+use ringfort_load::workload::{Commands, ELEMENTS, Span};
+use ringfort_load::ycsb::Form;
+use ringfort_load::{Options, Summary, Target};
 
 /// Returns the lines that follow the figures of a run. `program` is the command to which `fill` is appended. After a run
 /// of mostly errors, this asks the server whether it needs a password.

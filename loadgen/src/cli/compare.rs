@@ -7,9 +7,9 @@ use ringfort_client::terminal::escape;
 use ringfort_resp::counted;
 
 use crate::compare::{self, Options, Outcome};
-use crate::load::timeline::Origin;
-use crate::load::{LoadError, Target};
 use crate::report::{self, figures};
+use ringfort_load::timeline::Origin;
+use ringfort_load::{LoadError, Target};
 
 use super::advice;
 use super::flags::Load;

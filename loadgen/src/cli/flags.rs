@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use ringfort_client::{Endpoint, TargetError};
 
-use crate::load::mix::{Entry, Mix};
-use crate::load::workload::{Commands, Distribution, ELEMENTS, ELEMENTS_MAX, Span, Workload};
-use crate::load::ycsb::{Form, Letter, Ycsb};
-use crate::load::{LoadError, Options};
+use ringfort_load::mix::{Entry, Mix};
+use ringfort_load::workload::{Commands, Distribution, ELEMENTS, ELEMENTS_MAX, Span, Workload};
+use ringfort_load::ycsb::{Form, Letter, Ycsb};
+use ringfort_load::{LoadError, Options};
 
 /// The file name that stands for standard output.
 pub(super) const STDOUT: &str = "-";

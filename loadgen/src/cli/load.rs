@@ -8,12 +8,12 @@ use std::time::Duration;
 use ringfort_client::terminal::escape;
 use ringfort_resp::counted;
 
-use crate::load::mix::Mix;
-use crate::load::timeline::{self, Origin, Row};
-use crate::load::ycsb::Letter;
-use crate::load::{self, LoadError, Options, Target};
 use crate::report::{self, Context, Server, figures};
-use crate::server;
+use ringfort_load::mix::Mix;
+use ringfort_load::server;
+use ringfort_load::timeline::{self, Origin, Row};
+use ringfort_load::ycsb::Letter;
+use ringfort_load::{self as load, LoadError, Options, Target};
 
 use super::advice;
 use super::flags::{Access, Clients, Load, STDOUT};

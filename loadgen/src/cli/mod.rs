@@ -22,8 +22,8 @@ use ringfort_client::terminal::{escape, escape_json};
 use ringfort_client::{install_targets, is_url};
 use serde::Serialize;
 
-use crate::load::LoadError;
 use crate::report::{Context, Document};
+use ringfort_load::LoadError;
 
 /// Benchmark and check a server that speaks the Redis protocol.
 #[derive(Debug, Parser)]

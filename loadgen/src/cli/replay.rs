@@ -10,10 +10,10 @@ use ringfort_client::Endpoint;
 use ringfort_client::terminal::escape;
 use ringfort_resp::counted;
 
-use crate::load::LoadError;
-use crate::replay::{Input, Options, Replay, ReplayError, ReplaySummary, Trace};
 use crate::report::{Context, Server};
-use crate::server;
+use ringfort_load::LoadError;
+use ringfort_load::replay::{Input, Options, Replay, ReplayError, ReplaySummary, Trace};
+use ringfort_load::server;
 
 use super::advice;
 use super::flags::Access;

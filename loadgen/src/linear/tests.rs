@@ -2,7 +2,7 @@
 //! force.
 
 use super::{Answer, Call, Fault, Op, Value, check};
-use crate::rng::Rng;
+use ringfort_load::rng::Rng;
 
 /// Number of random histories that are compared with the brute-force search.
 const HISTORIES: u64 = 20_000;

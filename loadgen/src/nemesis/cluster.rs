@@ -10,7 +10,7 @@ use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::schedule::Endpoint;
-use crate::conn::Conn;
+use ringfort_load::conn::Conn;
 
 /// Timeout of one request to a node or proxy.
 const CALL_MAX: Duration = Duration::from_secs(2);
@@ -303,7 +303,7 @@ pub(super) async fn process_id(address: &str) -> io::Result<i32> {
     let id = text.lines().find_map(|line| line.strip_prefix("process_id:")?.trim().parse().ok());
     let id: i32 = id.ok_or_else(|| io::Error::other(format!("{address} does not report its process ID")))?;
     // The ID will be sent signals. If the server is remote, it may belong to an unrelated local process.
-    if crate::platform::process_name(id).is_ok_and(|name| name == PROGRAM) {
+    if ringfort_load::platform::process_name(id).is_ok_and(|name| name == PROGRAM) {
         Ok(id)
     } else {
         Err(io::Error::other(format!(

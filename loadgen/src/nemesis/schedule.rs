@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Serialize, Serializer};
 
-use crate::rng::Rng;
+use ringfort_load::rng::Rng;
 
 /// Minimum duration of a pause, a network cut or a disk fault.
 const LENGTH_MIN: Duration = Duration::from_millis(500);

@@ -3,7 +3,7 @@
 use ringfort_client::Endpoint;
 use serde::Serialize;
 
-use crate::server;
+use ringfort_load::server;
 
 /// What a report says beyond the measurement. It holds no password.
 #[derive(Debug, Clone, Serialize)]

@@ -1,9 +1,9 @@
 //! Formats the figures of a run or a comparison. The terminal and the HTML report both show these texts.
 
 use crate::compare::{Comparison, Figures, Outcome, Spread};
-use crate::load::stats::{Latency, Reads};
-use crate::load::{CommandSummary, Summary};
 use ringfort_client::terminal::escape;
+use ringfort_load::stats::{Latency, Reads};
+use ringfort_load::{CommandSummary, Summary};
 use ringfort_resp::counted;
 
 /// Number of characters of a command that a table shows.

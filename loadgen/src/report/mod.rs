@@ -7,11 +7,11 @@ pub(crate) mod figures;
 use std::fmt::Write as _;
 
 use crate::compare::{self, Comparison};
-use crate::load::stats::Point;
-use crate::load::timeline::Row;
-use crate::load::{Options, Summary};
 use chart::{Axis, Chart, Line, Unit};
 use figures::Block;
+use ringfort_load::stats::Point;
+use ringfort_load::timeline::Row;
+use ringfort_load::{Options, Summary};
 
 pub use context::{Context, Document, Server};
 

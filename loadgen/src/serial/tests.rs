@@ -1,5 +1,5 @@
 use super::*;
-use crate::rng::Rng;
+use ringfort_load::rng::Rng;
 
 fn append(key: &str, value: u64) -> Step {
     Step::Append { key: key.to_owned(), value, length: None }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use ringfort_load::{LoadError, Target};
 use ringfort_loadgen::compare::{self, Options};
-use ringfort_loadgen::load::{LoadError, Target};
 
 use crate::load::{options as load, server};
 use crate::server::{Fault, serve};

@@ -3,9 +3,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use ringfort_loadgen::load::workload::{Commands, Span, Workload};
-use ringfort_loadgen::load::ycsb::{Form, Letter, Ycsb};
-use ringfort_loadgen::load::{self, LoadError, Options, Target};
+use ringfort_load::workload::{Commands, Span, Workload};
+use ringfort_load::ycsb::{Form, Letter, Ycsb};
+use ringfort_load::{self as load, LoadError, Options, Target};
 use ringfort_ordered::OrderedSet;
 
 use crate::server::{Answer, Data, Fault, serve, serve_cluster, serve_data, serve_follower, serve_with};

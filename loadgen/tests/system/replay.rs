@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
-use ringfort_loadgen::rng::Rng;
+use ringfort_load::rng::Rng;
 use ringfort_ordered::OrderedSet;
 use ringfort_testing::TempFolder;
 

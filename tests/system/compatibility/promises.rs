@@ -59,7 +59,11 @@ fn command_lines_stay() {
         ],
         &mut list,
     );
-    command_line::add_variables("ringfort-loadgen", &["loadgen/src", "crates/client/src"], &mut list);
+    command_line::add_variables(
+        "ringfort-loadgen",
+        &["loadgen/src", "crates/load/src", "crates/client/src"],
+        &mut list,
+    );
     list::check([list]);
 }
 

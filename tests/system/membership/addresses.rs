@@ -5,7 +5,7 @@ use crate::operations::metrics::ask;
 use crate::support::client::call_at;
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::{contains, eventually};
-use ringfort_loadgen::routes::Routes;
+use ringfort_load::routes::Routes;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 

@@ -13,9 +13,9 @@ use super::{OPERATIONS_WANTED, Round, SharedRound};
 use crate::check::client::{CONNECT_MAX, call};
 use crate::check::history::Violations;
 use crate::check::{Report, Shared, VERIFY_MAX};
-use crate::conn::Conn;
-use crate::rng::Rng;
 use crate::serial::Outcome;
+use ringfort_load::conn::Conn;
+use ringfort_load::rng::Rng;
 
 /// How often [`run_rounds`] checks whether a round is full, and whether its last operations have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

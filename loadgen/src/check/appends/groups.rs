@@ -4,7 +4,7 @@
 //! after the reply to the MSET. So a group is like a list to which [`CREATED`] and then [`DELETED`] are appended, and every
 //! read must find all of its keys or none.
 
-use crate::rng::Rng;
+use ringfort_load::rng::Rng;
 
 /// Number of keys in a group.
 pub(super) const KEYS: usize = 3;

@@ -18,9 +18,9 @@ use super::request::{Mix, Request};
 use super::{LISTS, LISTS_IN_FIRST_DATABASE, Round, SharedRound};
 use crate::check::Shared;
 use crate::check::client::CONNECT_MAX;
-use crate::conn::Conn;
-use crate::rng::Rng;
 use crate::serial::Outcome;
+use ringfort_load::conn::Conn;
+use ringfort_load::rng::Rng;
 
 const CLIENTS: usize = 6;
 /// Pipelines of each client in one round, which then has about 600 operations.

@@ -8,8 +8,8 @@ use ringfort_resp::{counted, write_command};
 use super::groups::{self, CREATED, DELETED, Verb};
 use super::{LISTS, Round};
 use crate::check::client::is_refusal;
-use crate::rng::Rng;
 use crate::serial::{Operation, Outcome, Step};
+use ringfort_load::rng::Rng;
 
 /// Maximum number of commands on keys in one transaction.
 const COMMANDS_MAX: usize = 5;

@@ -9,7 +9,7 @@ use super::Mechanism;
 use super::history::{Span, Subscription};
 use super::link::Link;
 use super::round::{FOREIGN, Round, Topic, text};
-use crate::rng::Rng;
+use ringfort_load::rng::Rng;
 
 /// A subscriber disconnects after at most this many messages, so that subscriptions also start during faults.
 const MESSAGES_MAX: usize = 2000;

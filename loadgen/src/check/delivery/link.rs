@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::history::{Span, WriteOutcome};
 use crate::check::Shared;
 use crate::check::client::{CONNECT_MAX, is_refusal};
-use crate::conn::Conn;
+use ringfort_load::conn::Conn;
 
 /// Pause after a failure. These clients do not measure outages, so they need not retry quickly.
 const BACK_OFF: Duration = Duration::from_millis(50);

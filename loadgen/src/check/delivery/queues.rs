@@ -10,7 +10,7 @@ use super::Mechanism;
 use super::history::{FinalState, HungWait, Span};
 use super::link::{Answer, CallError, Link};
 use super::round::{FOREIGN, Round, Topic, draw_timeout, text};
-use crate::rng::Rng;
+use ringfort_load::rng::Rng;
 
 /// A proxy waits for a pop in flight until at least a second after the command's timeout. This is a little less.
 const POP_LATE: Duration = Duration::from_millis(900);

@@ -13,7 +13,7 @@ use super::link::{Link, outcome};
 use super::{Mechanism, channels, queues, streams};
 use crate::check::history::Time;
 use crate::check::{Shared, VERIFY_MAX, join};
-use crate::rng::Rng;
+use ringfort_load::rng::Rng;
 
 /// Length of a round: long enough for a blocking command or a subscription to span several faults.
 const LENGTH: Duration = Duration::from_secs(30);

@@ -8,7 +8,7 @@ use ringfort_resp::reply::Value;
 use super::history::{FinalState, HungWait};
 use super::link::{CallError, Link, outcome};
 use super::round::{FOREIGN, Round, Topic, draw_timeout, text};
-use crate::rng::Rng;
+use ringfort_load::rng::Rng;
 
 /// One entry in this many is left pending, and one request in this many claims such entries.
 const ONE_IN: u64 = 8;

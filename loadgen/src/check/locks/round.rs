@@ -13,7 +13,7 @@ use super::history::{Grant, History, Write};
 use crate::check::delivery::link::{CallError, Link};
 use crate::check::history::Time;
 use crate::check::{Shared, VERIFY_MAX, join};
-use crate::rng::Rng;
+use ringfort_load::rng::Rng;
 
 /// Length of a round. Further rounds spread the locks over the partitions.
 const LENGTH: Duration = Duration::from_secs(30);

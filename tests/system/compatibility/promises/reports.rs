@@ -2,16 +2,16 @@
 
 use super::json::Fields;
 use super::list::List;
+use ringfort_load::replay::{self, ReplaySummary};
+use ringfort_load::search::{Search, Trial};
+use ringfort_load::stats::{Latency, Point};
+use ringfort_load::timeline::{self, Origin, Row};
+use ringfort_load::workload::{Commands, Span};
+use ringfort_load::ycsb::{Form, Letter, Ycsb};
+use ringfort_load::{CommandSummary, Options, Summary};
 use ringfort_loadgen::check;
 use ringfort_loadgen::compare::{self, Comparison, Figures, Outcome, Ratio, Spread};
-use ringfort_loadgen::load::search::{Search, Trial};
-use ringfort_loadgen::load::stats::{Latency, Point};
-use ringfort_loadgen::load::timeline::{self, Origin, Row};
-use ringfort_loadgen::load::workload::{Commands, Span};
-use ringfort_loadgen::load::ycsb::{Form, Letter, Ycsb};
-use ringfort_loadgen::load::{CommandSummary, Options, Summary};
 use ringfort_loadgen::nemesis::{self, Done, Kind};
-use ringfort_loadgen::replay::{self, ReplaySummary};
 use ringfort_loadgen::report::{Context, Document, Server};
 use serde::Serialize;
 use serde_json::Value as Json;

@@ -17,7 +17,8 @@ const DIGITS: u8 = 3;
 #[derive(Debug, Clone)]
 pub struct Counts {
     latencies_ns: Histogram<u64>,
-    pub(crate) reads: Reads,
+    /// The hits and misses of the reads.
+    pub reads: Reads,
     /// Operations answered, error replies included.
     pub operations: u64,
     /// Error replies.
@@ -78,14 +79,14 @@ impl Counts {
 
     /// Whether most replies were errors, or there was none. A rate or a latency then says
     /// nothing about the server's speed.
-    pub(crate) fn has_mostly_failed(&self) -> bool {
+    pub fn has_mostly_failed(&self) -> bool {
         let succeeded = self.operations.saturating_sub(self.errors);
         succeeded == 0 || succeeded < self.errors
     }
 
     /// Samples the latency distribution: ten points for each nine of the quantile (90 %, 99 %, ...), as far as the
     /// number of operations allows.
-    pub(crate) fn curve(&self) -> Vec<Point> {
+    pub fn curve(&self) -> Vec<Point> {
         let h = &self.latencies_ns;
         let count = h.len() as f64;
         let beyond = (0..).map(|step| 10_f64.powf(-f64::from(step) / 10.0));
@@ -100,7 +101,7 @@ impl Counts {
     }
 
     /// Percentiles of the latencies.
-    pub(crate) fn latency(&self) -> Latency {
+    pub fn latency(&self) -> Latency {
         let h = &self.latencies_ns;
         let us = |ns: u64| ns as f64 / 1000.0;
         let at = |q: f64| us(h.value_at_quantile(q));
@@ -134,12 +135,12 @@ impl AddAssign for Reads {
 
 impl Reads {
     /// Whether most reads missed.
-    pub(crate) fn have_mostly_missed(self) -> bool {
+    pub fn have_mostly_missed(self) -> bool {
         self.hits < self.misses
     }
 
     /// The hit rate, such as `99.5 %`; `None` without reads. It is rounded down, so that 100 % means no miss at all.
-    pub(crate) fn hit_rate(self) -> Option<String> {
+    pub fn hit_rate(self) -> Option<String> {
         let permille = (1000 * self.hits).checked_div(self.hits + self.misses)?;
         Some(format!("{}.{} %", permille / 10, permille % 10))
     }

@@ -6,9 +6,19 @@
 //!
 //! The generator must cost less CPU than the server that it measures. So commands are copied from templates, a batch
 //! goes out in one write, and most replies are counted without being parsed.
+//!
+//! [`replay`] sends a cache trace instead. [`reply`], [`conn`] and [`routes`] are a minimal Redis client, which the checker
+//! uses too.
 
+pub mod conn;
 pub mod mix;
+pub mod platform;
+pub mod replay;
+pub mod reply;
+pub mod rng;
+pub mod routes;
 pub mod search;
+pub mod server;
 pub mod stats;
 pub mod timeline;
 pub mod workload;
@@ -37,14 +47,13 @@ use std::time::Duration;
 use ringfort_client::Endpoint;
 use serde::{Serialize, Serializer};
 
-use crate::conn;
-use crate::routes::Routes;
 use generator::Generator;
 use keys::Records;
 use mix::Mix;
 use pipeline::Pipeline;
 use program::Program;
 use router::Router;
+use routes::Routes;
 use workload::{Commands, Distribution, ELEMENTS, KEYS_MAX, Span, VALUE_BYTES_MAX, Workload};
 
 /// Shortest interval of a timeline.

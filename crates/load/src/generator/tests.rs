@@ -4,9 +4,9 @@ use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::reply::{self, Value};
 
 use super::*;
-use crate::load::mix::Mix;
-use crate::load::workload::{Commands, Distribution, Span, Workload};
-use crate::load::ycsb::{Form, Letter, Ycsb};
+use crate::mix::Mix;
+use crate::workload::{Commands, Distribution, Span, Workload};
+use crate::ycsb::{Form, Letter, Ycsb};
 
 const KEYS: u64 = 1000;
 

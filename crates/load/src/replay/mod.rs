@@ -13,8 +13,8 @@ mod tests;
 mod totals;
 mod trace;
 
-pub(crate) use lines::Input;
-pub(crate) use trace::Trace;
+pub use lines::Input;
+pub use trace::Trace;
 
 use std::collections::{HashSet, VecDeque};
 use std::io;
@@ -29,10 +29,10 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::conn::Conn;
-use crate::load::{LATE_MIN, LATE_ONE_OF};
 use crate::reply::Reply;
 use crate::rng::Rng;
 use crate::routes::Routes;
+use crate::{LATE_MIN, LATE_ONE_OF};
 use trace::{Operation, Request};
 
 /// Maximum size of a batch of several requests. The batch must fit into the sockets' buffers, because no reply is read
@@ -88,7 +88,7 @@ pub struct ReplaySummary {
 
 impl ReplaySummary {
     /// Whether the replay has taken clearly longer than `rate` allows.
-    pub(crate) fn has_missed(&self, rate: NonZeroU32) -> bool {
+    pub fn has_missed(&self, rate: NonZeroU32) -> bool {
         let due_s = self.requests as f64 / f64::from(rate.get());
         self.seconds > due_s * (1.0 + 1.0 / LATE_ONE_OF as f64) + LATE_MIN.as_secs_f64()
     }
@@ -96,8 +96,10 @@ impl ReplaySummary {
 
 /// Why a replay stopped before the end of its trace.
 #[derive(Debug)]
-pub(crate) enum ReplayError {
+pub enum ReplayError {
+    /// The trace cannot be read.
     Trace(io::Error),
+    /// No connection can be opened.
     Connect(io::Error),
     /// The server at this address has failed.
     Server(String, io::Error),
@@ -110,7 +112,8 @@ struct Pending {
     redirects: u8,
 }
 
-pub(crate) struct Replay<'a> {
+/// The replay of one trace against one server or cluster.
+pub struct Replay<'a> {
     options: &'a Options,
     endpoint: &'a Endpoint,
     trace: Trace,
@@ -124,7 +127,8 @@ pub(crate) struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    pub(crate) fn new(options: &'a Options, endpoint: &'a Endpoint, trace: Trace) -> Self {
+    /// Prepares a replay, without connecting yet.
+    pub fn new(options: &'a Options, endpoint: &'a Endpoint, trace: Trace) -> Self {
         Self {
             options,
             endpoint,
@@ -138,7 +142,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Replays the whole trace, and calls `progress` after each batch. It blocks its runtime while it reads the trace.
-    pub(crate) async fn run(
+    pub async fn run(
         mut self,
         mut progress: impl FnMut(&ReplaySummary),
     ) -> Result<ReplaySummary, ReplayError> {

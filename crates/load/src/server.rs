@@ -22,17 +22,17 @@ const VERSIONS: [(&str, &str); 4] = [
 ];
 
 /// Returns the server's name and version, such as `Redis 7.0.15`; `None` if INFO does not say.
-pub(crate) fn version(endpoint: &Endpoint) -> Option<String> {
+pub fn version(endpoint: &Endpoint) -> Option<String> {
     version_in(&String::from_utf8_lossy(call(endpoint, &["INFO", "server"])?.as_bytes()?))
 }
 
 /// Whether the server refuses commands for lack of a password.
-pub(crate) fn needs_password(endpoint: &Endpoint) -> bool {
+pub fn needs_password(endpoint: &Endpoint) -> bool {
     matches!(call(endpoint, &["ECHO", "ringfort"]), Some(Value::Error(text)) if ErrorClass::of_text(&text) == ErrorClass::NoAuth)
 }
 
 /// Whether the server says that it has keys.
-pub(crate) fn has_keys(endpoint: &Endpoint) -> bool {
+pub fn has_keys(endpoint: &Endpoint) -> bool {
     matches!(call(endpoint, &["DBSIZE"]), Some(Value::Integer(1..)))
 }
 

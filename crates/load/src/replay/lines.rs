@@ -15,7 +15,7 @@ const HEAD_BYTES: u64 = 4;
 const NO_TEXT: &str = "this is not text: unpack it, or save it as CSV in UTF-8";
 
 /// A file or a pipe.
-pub(crate) type Input = Box<dyn Read + Send>;
+pub type Input = Box<dyn Read + Send>;
 
 pub(super) struct Lines {
     bytes: Bytes<BufReader<Input>>,

@@ -49,7 +49,8 @@ pub(super) enum Operation {
     Delete,
 }
 
-pub(crate) struct Trace {
+/// A reader of the requests in a trace file.
+pub struct Trace {
     lines: Lines,
     line_number: u64,
     layout: Option<Layout>,
@@ -90,7 +91,11 @@ enum BadLine {
 }
 
 impl Trace {
-    pub(crate) fn new(input: Input) -> io::Result<Self> {
+    /// Starts reading a trace, which may be compressed.
+    ///
+    /// # Errors
+    /// Its first bytes cannot be read.
+    pub fn new(input: Input) -> io::Result<Self> {
         let lines = Lines::new(input)?;
         Ok(Self {
             lines,

@@ -80,17 +80,17 @@ pub struct Entry {
 
 impl Mix {
     /// Nine GETs for each SET.
-    pub(crate) fn usual() -> Self {
+    pub fn usual() -> Self {
         "get=90,set=10".parse().expect("both commands are built in")
     }
 
     /// The mix of one command.
-    pub(crate) fn only(command: &str) -> Self {
+    pub fn only(command: &str) -> Self {
         Self { entries: vec![Entry { command: command.to_owned(), weight: 1 }], ..Self::default() }
     }
 
     /// The types that the built-in commands look for, as `fill --type` names them.
-    pub(crate) fn types_needed(&self) -> OrderedSet<&'static str> {
+    pub fn types_needed(&self) -> OrderedSet<&'static str> {
         self.used().filter_map(|entry| find(&entry.command)?.needs).collect()
     }
 

@@ -12,9 +12,9 @@ pub use super::keys::Distribution;
 /// Maximum number of keys. Their numbers have twelve digits, so that all names have the same length.
 pub(crate) const KEYS_MAX: u64 = 1_000_000_000_000;
 /// Default number of elements in a collection: the number of fields in a YCSB record.
-pub(crate) const ELEMENTS: u32 = 10;
+pub const ELEMENTS: u32 = 10;
 /// Maximum number of elements in one collection. Their numbers have five digits.
-pub(crate) const ELEMENTS_MAX: u32 = 100_000;
+pub const ELEMENTS_MAX: u32 = 100_000;
 /// Maximum length of a value: that of a string in Redis.
 pub(crate) const VALUE_BYTES_MAX: u64 = 512 << 20;
 

@@ -30,7 +30,7 @@ const STATUS_BYTES_MAX: usize = 512;
 const NO_PASSWORD: [&str; 2] = ["without any password configured", "no password is set"];
 
 /// A future whose code is compiled once. The code that polls and drops an `async fn` is compiled into each of its callers.
-pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// Connects to the first address of a host name that works, logs in and selects the database. `limit` applies to each
 /// address, and excludes the lookup. If the server refuses, the error's text is the server's.
@@ -91,7 +91,7 @@ pub(crate) async fn demand_ok(stream: &Stream, words: &[&str]) -> io::Result<()>
 }
 
 /// Runs `work` to its end on this thread.
-pub(crate) fn block_on<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+pub fn block_on<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let mut outcome = None;
     run_boxed(Box::pin(async { outcome = Some(work.await) }))?;
     outcome.expect("the runtime returns only when the work is done")
@@ -105,7 +105,7 @@ fn run_boxed(work: Boxed<'_, ()>) -> io::Result<()> {
 
 /// A connection on which commands are written and replies read in order.
 #[derive(Debug)]
-pub(crate) struct Conn {
+pub struct Conn {
     stream: Stream,
     buf: Vec<u8>,
     /// Length of the reply returned last. It stays at the front of `buf` until the next read.
@@ -117,7 +117,7 @@ impl Conn {
     ///
     /// # Errors
     /// The connection was refused, or no address of the host accepted it within `limit`.
-    pub(crate) async fn connect(endpoint: impl Into<Endpoint>, limit: Duration) -> io::Result<Self> {
+    pub async fn connect(endpoint: impl Into<Endpoint>, limit: Duration) -> io::Result<Self> {
         let stream = open(&endpoint.into(), limit).await?;
         Ok(Self { stream, buf: Vec::new(), taken: 0 })
     }
@@ -126,12 +126,12 @@ impl Conn {
     ///
     /// # Errors
     /// The connection failed, or `deadline` passed. Some of the bytes may have been sent.
-    pub(crate) async fn send(&mut self, bytes: &[u8], deadline: Instant) -> io::Result<()> {
+    pub async fn send(&mut self, bytes: &[u8], deadline: Instant) -> io::Result<()> {
         timeout_at(deadline, self.stream.write_all(bytes)).await?
     }
 
     /// Sends one command, and returns its reply.
-    pub(crate) fn call(&mut self, words: &[&str], deadline: Instant) -> Boxed<'_, io::Result<Value>> {
+    pub fn call(&mut self, words: &[&str], deadline: Instant) -> Boxed<'_, io::Result<Value>> {
         let mut command = Vec::new();
         write_command(words, &mut command);
         Box::pin(async move {
@@ -144,7 +144,7 @@ impl Conn {
     ///
     /// # Errors
     /// The connection failed or was closed, the data is not RESP, or `deadline` passed. Discard the connection then.
-    pub(crate) async fn reply(&mut self, deadline: Instant) -> io::Result<Reply<'_>> {
+    pub async fn reply(&mut self, deadline: Instant) -> io::Result<Reply<'_>> {
         match reply::parse(self.frame(deadline).await?) {
             Ok(Some((reply, _))) => Ok(reply),
             _ => Err(io::Error::other("a reply changed while it was read")),
@@ -152,13 +152,13 @@ impl Conn {
     }
 
     /// Reads the next reply and parses all its elements. After a timeout, it is safe to call this again.
-    pub(crate) async fn value(&mut self, deadline: Instant) -> io::Result<Value> {
+    pub async fn value(&mut self, deadline: Instant) -> io::Result<Value> {
         let parsed = parse(self.frame(deadline).await?).map_err(io::Error::other)?;
         Ok(parsed.ok_or(io::ErrorKind::UnexpectedEof)?.0)
     }
 
     /// Shuts down the write half. The server sees EOF, but its replies can still be read.
-    pub(crate) async fn close_for_writing(&mut self) -> io::Result<()> {
+    pub async fn close_for_writing(&mut self) -> io::Result<()> {
         self.stream.shutdown().await
     }
 

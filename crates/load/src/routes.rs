@@ -90,7 +90,7 @@ impl Routes {
 
     /// Updates the map from the text of a `MOVED SLOT HOST:PORT` error, or of the `ASK` for an implied tag.
     /// Returns `false` for any other text.
-    pub(crate) fn learn(&mut self, text: &[u8]) -> bool {
+    pub fn learn(&mut self, text: &[u8]) -> bool {
         let text = str::from_utf8(text).unwrap_or_default();
         let Some(address) = redirection(text) else { return false };
         let mut redirect =

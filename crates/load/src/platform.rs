@@ -54,7 +54,7 @@ impl Timer {
 }
 
 /// The name of a process's program, without its folder.
-pub(crate) fn process_name(pid: i32) -> io::Result<String> {
+pub fn process_name(pid: i32) -> io::Result<String> {
     if is_portable() {
         return ps("ucomm=", pid.into());
     }
