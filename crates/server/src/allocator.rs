@@ -22,6 +22,7 @@ const PAGE_BYTES_MIN: usize = 4096;
 
 pub(crate) struct Allocator;
 
+#[inline(always)]
 fn is_huge(layout: Layout) -> bool {
     HUGE_BYTES <= layout.size() && layout.align() <= PAGE_BYTES_MIN
 }
@@ -56,16 +57,19 @@ fn map(bytes: usize) -> *mut u8 {
 
 // SAFETY: A block's layout alone decides where it comes from, and every call states that layout.
 unsafe impl GlobalAlloc for Allocator {
+    #[inline(always)]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: The caller's guarantees are passed on.
         if is_huge(layout) { map(layout.size()) } else { unsafe { MiMalloc.alloc(layout) } }
     }
 
+    #[inline(always)]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: The caller's guarantees are passed on.
         if is_huge(layout) { map(layout.size()) } else { unsafe { MiMalloc.alloc_zeroed(layout) } }
     }
 
+    #[inline(always)]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         // SAFETY: The caller gives the block up, and it goes back to where it came from.
         unsafe {
@@ -82,6 +86,7 @@ unsafe impl GlobalAlloc for Allocator {
         }
     }
 
+    #[inline(always)]
     unsafe fn realloc(&self, block: *mut u8, old: Layout, size: usize) -> *mut u8 {
         // SAFETY: The caller guarantees that `size` forms a layout with the old alignment. Both blocks have room for the
         // copied bytes, and the old one stays valid if the result is null.

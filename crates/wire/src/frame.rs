@@ -169,6 +169,7 @@ pub fn put_map_get(out: &mut Vec<u8>, epoch: u64, wait_ms: u32) {
 /// Appends bytes with a four-byte length prefix.
 #[inline]
 pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.reserve(size_of::<u32>() + bytes.len());
     out.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
     out.extend_from_slice(bytes);
 }

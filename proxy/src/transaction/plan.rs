@@ -398,7 +398,7 @@ fn as_batch(command: &ClientCommand<'_>) -> Option<OwnedCommand> {
 
 /// Encodes the writes that a `Try` of `commands` has answered, each with its command; `None` if they are malformed.
 pub(super) fn resolve_writes(tried: Writes<'_>, commands: &[u8]) -> Option<Vec<u8>> {
-    let mut writes = Vec::new();
+    let mut writes = Vec::with_capacity(tried.as_bytes().len() + commands.len());
     for write in tried {
         let source = match write.source {
             WriteSource::Offset(offset) => {

@@ -49,6 +49,9 @@ impl<'a> StepAnswer<'a> {
     /// Appends the answer.
     #[inline]
     pub fn encode(self, out: &mut Vec<u8>) {
+        if let Self::Tried { reply, writes, .. } = self {
+            out.reserve(1 + reply.len() + writes.as_bytes().len() + size_of::<u32>() + size_of::<u64>());
+        }
         let mut put = |letter: u8, field: &[u8]| {
             out.push(letter);
             out.extend_from_slice(field);

@@ -424,6 +424,8 @@ fn foresee(store: &Store, commands: &[u8], replies: &mut Vec<u8>) -> Option<(Vec
         return None;
     }
     let (mut tried, mut growth) = (TriedWrites::default(), commands.len());
+    // Each write takes fewer bytes than most commands.
+    tried.bytes.reserve(commands.len());
     for command in Commands(commands) {
         let body = CommandBody::decode(command).ok().filter(|_| is_always_ok(command, store))?;
         growth += ARG_BYTES * body.args_len();
