@@ -94,7 +94,7 @@ impl Trace {
     /// Starts reading a trace, which may be compressed.
     ///
     /// # Errors
-    /// Its first bytes cannot be read.
+    /// The first bytes of `input`, which tell its compression, cannot be read.
     pub fn new(input: Input) -> io::Result<Self> {
         let lines = Lines::new(input)?;
         Ok(Self {
