@@ -2,7 +2,7 @@
 //!
 //! The transactions of many clients start together as one commit [`group`].
 //! [`plan`] divides a transaction among its partitions, and an [`attempt`] takes it through hold, try, commit and run.
-//! [`interactive`] executes scripts, and commands whose keys lie in several slots. This file starts attempts, starts them
+//! Plain batches [share](sharing) their holds, and need no try. [`interactive`] executes scripts, and commands whose keys lie in several slots. This file starts attempts, starts them
 //! again, and keeps them away from partitions that are not serving; [`timers`] does what depends on time. There is no I/O:
 //! requests and replies leave through [`Output`].
 //!
@@ -18,7 +18,9 @@ mod held_slots;
 mod interactive;
 mod memory;
 mod observe;
+mod patience;
 mod plan;
+mod sharing;
 mod split;
 #[cfg(test)]
 mod tests;
@@ -38,7 +40,7 @@ use ringfort_session::link::Failure;
 use ringfort_session::random::Random;
 use ringfort_session::{ClientCommand, Ticket};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, StepAnswer};
+use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, SharedGrant, Step, StepAnswer};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -46,7 +48,7 @@ use std::sync::Arc;
 pub(crate) const TRANSACTIONS_MAX: usize = 1024;
 /// Most slices of long scripts in one turn of the worker.
 const SLICES_PER_TURN: usize = 2;
-/// Bytes of a decision from which its home is told at once, because it has room for only a few of them.
+/// Bytes of a decision or of replies from which their partition is told at once, because it has room for only a few of them.
 const LARGE_DECISION_BYTES: usize = 256 << 10;
 
 /// How long a transaction holds nothing after eviction has first found no room for it, in µs. Its slots can be evicted
@@ -108,6 +110,11 @@ struct Environment {
 }
 
 impl Environment {
+    /// Whether each partition has several replicas.
+    fn has_copies(&self) -> bool {
+        self.map.as_ref().is_some_and(|map| map.replicas > 1)
+    }
+
     /// Whether a home may restart empty, so that a commit does not prove that the other partitions run their writes.
     fn may_lose_home(&self) -> bool {
         self.map.as_ref().is_some_and(|map| map.empties_lost_partitions())
@@ -124,6 +131,8 @@ struct Transaction {
     announced: Option<Box<announce::Announced>>,
     /// How often it has paused because eviction found no room.
     pauses: u8,
+    /// Whether a batch with shared holds was answered at its commit, and only has to run.
+    is_answered: bool,
     plan: Plan,
     memory: TransactionMemory,
 }
@@ -150,7 +159,7 @@ struct Partition {
     refused_until_us: u64,
     /// When the oldest unanswered `KeepAlive` was sent.
     asked_us: Option<u64>,
-    /// The attempts whose decisions the partition may drop.
+    /// The attempts whose decisions or replies the partition may drop.
     finished: Vec<AttemptId>,
 }
 
@@ -167,10 +176,14 @@ pub(crate) struct Coordinator {
     environment: Environment,
     groups: group::Queue,
     arrivals: group::Arrivals,
+    patience: patience::Patience,
+    sharing: sharing::Sharing,
+    /// Whether a client caches keys, and so must get their invalidations before the reply to its write.
+    pub(crate) has_trackers: bool,
     last_attempt: u64,
     /// The attempts under way, by number, and so the oldest first.
     attempts: OrderedMap<u64, Box<(Transaction, Attempt)>>,
-    /// The attempts whose `Commit` was unanswered at a [split], by number.
+    /// The attempts whose `Commit` was unanswered at a [split], or that lacked replies, by the number of their open step.
     late_commits: OrderedMap<u64, (Transaction, Attempt)>,
     /// Whether no attempt may start, because a partition cannot be sealed while it has a hold.
     pub(crate) is_quiescing: bool,
@@ -213,6 +226,9 @@ impl Coordinator {
             environment: Environment { now_us: 0, map: None, shared: Arc::new(Shared::new(clients)) },
             groups: group::Queue::default(),
             arrivals: group::Arrivals::default(),
+            patience: patience::Patience::default(),
+            sharing: sharing::Sharing::default(),
+            has_trackers: false,
             last_attempt: 0,
             attempts: OrderedMap::new(),
             late_commits: OrderedMap::new(),
@@ -284,6 +300,7 @@ impl Coordinator {
             deadlines: deadlines::Deadlines::default(),
             announced: None,
             pauses: 0,
+            is_answered: false,
             plan,
             memory,
         });
@@ -307,7 +324,13 @@ impl Coordinator {
         }
         self.environment.map.iter().for_each(|map| transaction.follow_splits(map));
         transaction.plan.adopt_met_slots();
-        if let Some(transaction) = self.admit(transaction) {
+        transaction.plan.set_home(None);
+        if let Some(mut transaction) = self.admit(transaction) {
+            if transaction.plan.is_shared {
+                self.choose_home(&mut transaction.plan);
+                // This shares a log entry with the hold, and keeps the home's order short.
+                transaction.plan.partitions().for_each(|p| self.forget(p));
+            }
             self.last_attempt += 1;
             let (id, plan) = (AttemptId::new(self.worker, self.last_attempt), &transaction.plan);
             let fence = plan.partitions().next().map_or(0, |home| self.partitions[usize::from(home.0)].fence);
@@ -344,7 +367,14 @@ impl Coordinator {
             _ if step == Command::KeepAlive => return self.keep_alive_answered(p, answer.is_some()),
             Some(StepAnswer::Fenced(fence)) => partition.fence = fence,
             Some(StepAnswer::Delayed) => partition.is_suspect = true,
+            Some(StepAnswer::Unshared(slot)) => self.sharing.note_refusal(slot, now_us),
+            Some(StepAnswer::Granted(_))
+                if bytes.and_then(SharedGrant::of).is_some_and(|grant| grant.is_contended) =>
+            {
+                self.sharing.note_contention(now_us)
+            }
             Some(StepAnswer::Busy(slot)) if let Some(map) = &self.environment.map => {
+                self.sharing.note_contention(now_us);
                 self.observer.slot_busy(slot, map.implied_tags(), now_us, || {
                     self.attempts.get(&number)?.0.plan.exec_with_keys_of(p)
                 })
@@ -359,10 +389,16 @@ impl Coordinator {
                 let (transaction, attempt) = &mut **entry;
                 if bytes.is_none() {
                     transaction.deadlines.note_failure(now_us);
+                } else if step.spec().is_write {
+                    let (round_us, is_first_of_several) = attempt.round(now_us);
+                    self.patience.observe(round_us, is_first_of_several && step != Command::Hold, now_us);
                 }
                 let end =
                     attempt.answer(p, bytes, &self.environment, &mut transaction.plan, &mut self.output);
                 transaction.memory.count_attempt(&self.clients, attempt.held_bytes());
+                if end.is_none() && step == Command::Order {
+                    self.answer_early(number);
+                }
                 self.follow(number, end);
             }
             // The attempt has ended, and its `Release` may have overtaken this hold.
@@ -435,11 +471,16 @@ impl Coordinator {
         };
         match end {
             End::Committed { reply, decision_bytes } => {
-                if let Some(home) = attempt.home() {
-                    self.partitions[usize::from(home.0)].finished.push(attempt.id());
+                for (p, bytes) in attempt
+                    .home()
+                    .map(|home| (home, decision_bytes))
+                    .into_iter()
+                    .chain(attempt.kept_replies())
+                {
+                    self.partitions[usize::from(p.0)].finished.push(attempt.id());
                     self.has_finished = true;
-                    if decision_bytes >= LARGE_DECISION_BYTES {
-                        self.forget(home);
+                    if bytes >= LARGE_DECISION_BYTES {
+                        self.forget(p);
                     }
                 }
                 self.announce_end(&transaction, None);
@@ -471,6 +512,9 @@ impl Coordinator {
 
     /// Answers `outcome unknown`. The error carries the flushes of a script, so that they become events.
     fn answer_unknown(&mut self, transaction: &Transaction, attempt: &Attempt, silent: Option<PartitionId>) {
+        if transaction.is_answered {
+            return;
+        }
         self.answer_all(transaction, &error_reply(Failure::Unknown.text(silent.map_or(0, |p| p.0))));
         if !transaction.plan.is_group()
             && let Some((_, _, reply)) = self.output.replies.last_mut()
@@ -505,7 +549,16 @@ impl Coordinator {
                 .suspended
                 .extract_if(.., |waiting| waiting.plan.partitions().any(|other| other == p))
                 .collect();
-            waiting.into_iter().rev().for_each(|transaction| self.queued.push_front(transaction));
+            for transaction in waiting.into_iter().rev() {
+                // Each was started alone only to get its error in time.
+                let is_free =
+                    !transaction.plan.partitions().any(|p| self.partitions[usize::from(p.0)].is_suspect);
+                match is_free && transaction.deadlines.is_new() && self.groups.may_regroup(transaction.client)
+                {
+                    true => self.groups.regroup(transaction.client),
+                    false => self.queued.push_front(transaction),
+                }
+            }
             self.start_queued();
         }
     }

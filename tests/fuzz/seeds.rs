@@ -131,7 +131,8 @@ fn feed() -> Vec<(&'static str, Vec<u8>)> {
             UnitKind::Granted(attempt),
             UnitKind::Plain,
             UnitKind::Expired(attempt),
-            UnitKind::Part { attempt, others },
+            UnitKind::Part { attempt, others, home: Some(PartitionId(0)) },
+            UnitKind::Shared { holder: attempt, home: PartitionId(0) },
         ] {
             Unit { kind, effects: Effects::new(&effects) }.encode(&mut units);
         }

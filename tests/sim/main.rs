@@ -74,6 +74,8 @@ const CAPACITY_SEEDS_LEN: u64 = 3;
 const MOVING_LIVENESS_SEEDS_LEN: u64 = 4;
 /// The seed of the test `growth` among those with splits. It has only the main workload.
 const GROWTH_SEED: u64 = 5;
+/// The seed from whose options the test `contention` starts.
+const CONTENTION_SEED: u64 = 5;
 /// The most seeds that a test adds to its default number while it waits for a rare event.
 const EXTRA_SEEDS_MAX: u64 = 60;
 /// Virtual seconds with faults in a short run.
@@ -326,11 +328,12 @@ fn channels() {
 /// Runs only seeds with distributed transactions; see [`distributed`]. FIRST may name a seed of any mode.
 #[test]
 fn distributed_transactions() {
-    let events: [Event; 10] = [
+    let events: [Event; 11] = [
         ("a script that held its slots for long", |report| report.distributed.announcements),
         ("a committed distributed transaction", |report| report.distributed.commits),
         ("a transaction that started again", |report| report.distributed.restarts),
         ("a write that waited for a slot", |report| report.distributed.waiting_writes),
+        ("a key that two batches shared", |report| report.distributed.shared_keys),
         ("a slot whose keys had two holds", |report| report.distributed.shared_slots),
         ("an attempt that a finisher aborted", |report| report.distributed.finisher_aborts),
         ("writes that a finisher delivered", |report| report.distributed.deliveries),
@@ -558,6 +561,33 @@ fn growth() {
     };
     let report = World::new(options, false).run().unwrap();
     assert_eq!(report.splits.decided, growth.len() as u64);
+}
+
+/// Many clients contend for one key on slow disks, and the nodes pause; see `world/contention.rs`.
+#[test]
+fn contention() {
+    use world::contention::{Crowd, Load};
+    let cases = [(Load::Pipelines, 90, 20_000), (Load::Scripts, 90, 20_000), (Load::Pipelines, 12, 400_000)];
+    let first = variable("FIRST").unwrap_or(0);
+    for seed in first..first + variable("SEEDS").unwrap_or(cases.len() as u64) {
+        let (load, clients, sync_us) = cases[seed as usize % cases.len()];
+        let options = Options {
+            crowd: Some(Crowd { load, clients }),
+            sync_us,
+            is_faultless: false,
+            fsync: true,
+            replicas: 3,
+            proxies: 3,
+            think_us: options::SECOND,
+            faults_us: u64::MAX / 4,
+            compact_bytes: 64 << 20,
+            // This seed has no further workload, and the newest level.
+            ..Options::of(CONTENTION_SEED).without_faults()
+        };
+        let mut world = World::new(options, false);
+        world.reseed(seed);
+        world.run().unwrap_or_else(|why| panic!("FIRST={seed} SEEDS=1 failed: {why}"));
+    }
 }
 
 /// Large values cross slow links, and bulk is lost. No term changes, no client gets an error, and every follower catches up.

@@ -237,6 +237,8 @@ pub(crate) struct Options {
     pub(crate) is_faultless: bool,
     /// The numbers of partitions and members to which the cluster grows, step by step. Empty for every seed.
     pub(crate) growth: &'static [(u16, usize)],
+    /// Clients that contend for one key; see `world/contention.rs`. Every sync then takes all of `sync_us`.
+    pub(crate) crowd: Option<crate::world::contention::Crowd>,
 }
 
 impl Options {
@@ -425,6 +427,7 @@ impl Options {
             proxy_limits,
             is_faultless: false,
             growth: &[],
+            crowd: None,
             link_bytes_per_ms: 4_000 << (seed % 7),
             has_large_values: false,
             is_liveness,

@@ -413,7 +413,11 @@ mod armed {
     pub(crate) fn refuses_step(command: &[u8]) -> bool {
         let Some(watched) = WATCHED.get() else { return false };
         let Some(step) = ringfort_wire::distributed::step_of(command) else { return false };
-        let name = format!("refuse.{step:?}");
+        let name = match step {
+            ringfort_resp::Command::Order => "refuse.Commit".to_owned(),
+            ringfort_resp::Command::RunShared => "refuse.Run".to_owned(),
+            _ => format!("refuse.{step:?}"),
+        };
         let is_refused = limit(&name, 0) != 0;
         if is_refused {
             let _ = watched.hits.lock().file.write_all(format!("{name}!\n").as_bytes());

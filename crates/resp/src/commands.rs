@@ -263,6 +263,8 @@ pub enum Command {
     KeepAlive = 257,
     Renew = 286,
     Announce = 287,
+    Order = 288,
+    RunShared = 289,
     // Internal: move keys between the partitions of a transaction; see `ringfort_wire::distributed::copied_keys`.
     Export = 258,
     WithCopiedKeys = 259,

@@ -22,7 +22,7 @@
 //! | 8 | 0.4.0 | splits, implied tags and the commands of Redis 8 |
 //! | 9 | 0.5.0 | the order of messages, JSON documents and Bloom filters |
 //! | 10 | 0.6.0 | the majority's clock, access leases, and one order of all commands |
-//! | 11 | 0.7.0 | a peer secret on every link, commands that fit the smallest node, and correctly rounded powers |
+//! | 11 | 0.7.0 | a peer secret on every link, shared holds, commands that fit the smallest node, and correctly rounded powers |
 //!
 //! # Adding a rule
 //!
@@ -63,7 +63,7 @@ pub const NEWEST: u16 = 11;
 
 /// The draft number of [`NEWEST`]. Raise it with every change of `apply` or of a format at that level. Set it to 0 to declare
 /// the level final; nothing else has to change.
-pub const DRAFT: u8 = 2;
+pub const DRAFT: u8 = 3;
 
 /// The newest level that will not change any more.
 pub const NEWEST_FINAL: u16 = if DRAFT == 0 { NEWEST } else { NEWEST - 1 };
@@ -76,6 +76,9 @@ pub const NUMBERED_COUNTERS: u16 = 11;
 
 /// From this level on, every link needs the peer secret. A process at the end of a link without it counts as one level lower.
 pub const PEER_SECRETS: u16 = 11;
+
+/// From this level on, proxies let batches share their holds.
+pub const SHARED_HOLDS: u16 = 11;
 
 /// Returns this build's draft number for `level`, or 0 if the level is final.
 #[inline]

@@ -250,4 +250,6 @@ rules! {
     11 => fits_commands_to_memory,
     /// The powers and logarithms of Lua and JSON are rounded to the nearest double.
     11 => rounds_correctly,
+    /// Batches can share their holds, and run in the order of their home's log.
+    11 => shares_holds,
 }

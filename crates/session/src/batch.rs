@@ -8,7 +8,7 @@
 //!
 //! # Invariants
 //! - The commands that the host has are one step, and all commands before that step are answered.
-//! - No command of the hub or the meta group stands between two entries, or behind one.
+//! - No command of the meta group stands between two entries or behind one, and none of the hub but a publication.
 
 mod answers;
 pub(crate) mod gap;
@@ -74,6 +74,8 @@ struct Entry {
     unsharded: u8,
     /// How often the parts of a read have not fitted together.
     tears: u8,
+    /// Whether the entry is a script behind a publication. The messages of a step's scripts leave before all others.
+    must_lead: bool,
     /// The command in [`Batch::bytes`]. It is empty for one that runs alone and that the session keeps anyway.
     bytes: Range<usize>,
 }
@@ -106,6 +108,8 @@ pub(crate) struct Batch {
     is_needed: bool,
     /// The number of commands since the last one that has [needed](Self::require) the batch.
     needless: usize,
+    /// Whether a publication stands behind the last script, or behind any entry if there is no script.
+    has_publication: bool,
     reads: reads::SentReads,
     writes: writes::Limit,
     credit: unchanged::Credit,
@@ -136,6 +140,10 @@ impl Batch {
         self.needless = 0;
     }
 
+    pub(crate) fn note_publication(&mut self) {
+        self.has_publication = !self.is_empty();
+    }
+
     pub(crate) fn held_bytes(&self) -> usize {
         self.bytes.len()
     }
@@ -159,6 +167,7 @@ impl Batch {
         self.args.clear();
         self.args.shrink_to(KEPT_BYTES / size_of::<Range<usize>>());
         self.sent = 0;
+        self.has_publication = false;
         self.reads.clear();
         self.writes.clear();
     }
@@ -314,7 +323,9 @@ impl Session {
             _ => put_command(&mut bytes, |out| command.encode(out)),
         }
         let unsharded = unsharded_slot(self.connection.database).map_or(0, |_| self.connection.database);
-        let entry = Entry { ticket, spec, slots, kind, unsharded, tears: 0, bytes: start..bytes.len() };
+        let must_lead = spec.command.is_script() && core::mem::take(&mut self.batch.has_publication);
+        let entry =
+            Entry { ticket, spec, slots, kind, unsharded, tears: 0, must_lead, bytes: start..bytes.len() };
         let (batch, is_batched) = (&mut self.batch, self.connection.is_batched());
         batch.needless = if is_batched { 0 } else { batch.needless + 1 };
         batch.is_closed |= goes_alone || bytes.len() >= BATCH_BYTES_MAX || batch.needless > NEEDLESS_MAX;

@@ -17,12 +17,16 @@
 //! | `KeepAlive` | a read | attempts (16 each) |
 //! | `Renew` | a write without a session | attempts (16 each) |
 //! | `Announce` | a read | see `long_holds.rs` |
+//! | `Share` | a `Hold` | those of `Hold`, with 4 added to "may wait", and a seed (8) and commands in place of the slots |
+//! | `Order` | a write without a session | attempt (16), index (8), moment (8), [`Decision`] |
+//! | `RunShared` | a write without a session | [batches](OrderedBatch) (24 each) |
 
 mod answer;
 pub mod copied_keys;
 mod long_holds;
 mod moment;
 mod names;
+mod shared;
 mod try_options;
 mod writes;
 
@@ -35,6 +39,7 @@ pub use moment::{
     with_moment,
 };
 pub use names::{HELD_KEYS_MAX, HoldName, needs_whole_slots};
+pub use shared::{OrderedBatch, Orders, SharedGrant};
 pub use try_options::TryOptions;
 pub use writes::{Decision, WRITES_BYTES_MAX, Write, WriteSource, Writes};
 
@@ -62,6 +67,8 @@ const HEADER_BYTES: usize = 7;
 const MAY_WAIT: u8 = 1;
 /// The flag of a `Hold` that has names in place of slots.
 const HAS_NAMES: u8 = 2;
+/// The flag of a `Hold` that has commands in place of slots.
+const HAS_COMMANDS: u8 = 4;
 
 /// Identifies one attempt of a transaction. A transaction that starts again gets a new id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -193,6 +200,41 @@ pub enum Step<'a> {
         /// The attempts.
         ids: Vec<AttemptId>,
     },
+    /// Like `Hold`, but brings the commands of a batch, and shares their keys with the other batches of its home.
+    Share {
+        /// The attempt.
+        id: AttemptId,
+        /// Counts the attempt's holds in this partition. A new one replaces the earlier ones.
+        number: u8,
+        /// The partition whose log orders the batch.
+        home: PartitionId,
+        /// Whether the hold may wait. Otherwise it is granted at once, or not at all.
+        may_wait: bool,
+        /// The home's fence, as the proxy knew it when the attempt began. `u64::MAX` for any other partition.
+        known_fence: u64,
+        /// The logical bytes that the commands may add to this partition.
+        growth: u64,
+        /// The seed from which the commands' seeds are derived.
+        seed: u64,
+        /// This partition's commands, encoded as in an EXEC. The home may have none.
+        commands: &'a [u8],
+    },
+    /// Like `Commit`, for a batch with shared holds. The answer `Committed` is followed by [`Orders`].
+    Order {
+        /// The attempt.
+        id: AttemptId,
+        /// The log index at which the home granted the attempt's hold.
+        index: u64,
+        /// The time of the attempt's latest grant.
+        moment_ms: u64,
+        /// The other partitions, without writes.
+        decision: Decision<'a>,
+    },
+    /// Executes those of some committed batches that still have their holds, and answers with the replies of the last one.
+    RunShared {
+        /// In the order of their home's log.
+        batches: Vec<OrderedBatch>,
+    },
 }
 
 /// The step that an encoded command is; `None` for any other command.
@@ -203,7 +245,7 @@ pub fn step_of(command: &[u8]) -> Option<Command> {
         return None;
     }
     Command::from_u16(number).filter(|command| {
-        number <= Command::KeepAlive as u16 || matches!(command, Command::Renew | Command::Announce)
+        number <= Command::KeepAlive as u16 || (Command::Renew..=Command::RunShared).contains(command)
     })
 }
 
@@ -211,7 +253,7 @@ impl<'a> Step<'a> {
     /// The internal command that the step is.
     pub fn command(&self) -> Command {
         match self {
-            Self::Hold { .. } | Self::HoldKeys { .. } => Command::Hold,
+            Self::Hold { .. } | Self::HoldKeys { .. } | Self::Share { .. } => Command::Hold,
             Self::Try { .. } => Command::Try,
             Self::Commit { .. } => Command::Commit,
             Self::Run { .. } => Command::Run,
@@ -220,6 +262,8 @@ impl<'a> Step<'a> {
             Self::Forget { .. } => Command::Forget,
             Self::KeepAlive { .. } => Command::KeepAlive,
             Self::Renew { .. } => Command::Renew,
+            Self::Order { .. } => Command::Order,
+            Self::RunShared { .. } => Command::RunShared,
         }
     }
 
@@ -230,18 +274,26 @@ impl<'a> Step<'a> {
         CommandBody::encode(out, self.command() as u16, Protocol::Resp2, core::iter::empty::<&[u8]>());
         match self {
             Self::Hold { id, number, home, may_wait, known_fence, growth, .. }
-            | Self::HoldKeys { id, number, home, may_wait, known_fence, growth, .. } => {
-                let has_names = matches!(self, Self::HoldKeys { .. });
+            | Self::HoldKeys { id, number, home, may_wait, known_fence, growth, .. }
+            | Self::Share { id, number, home, may_wait, known_fence, growth, .. } => {
+                let kind = match self {
+                    Self::HoldKeys { .. } => HAS_NAMES,
+                    Self::Share { .. } => HAS_COMMANDS,
+                    _ => 0,
+                };
                 id.encode(out);
                 out.push(*number);
                 out.extend_from_slice(&home.0.to_le_bytes());
-                out.push((u8::from(*may_wait) * MAY_WAIT) | (u8::from(has_names) * HAS_NAMES));
+                out.push((u8::from(*may_wait) * MAY_WAIT) | kind);
                 out.extend_from_slice(&known_fence.to_le_bytes());
                 out.extend_from_slice(&growth.to_le_bytes());
                 if let Self::Hold { slots, .. } = self {
                     out.extend(slots.iter().flat_map(|slot| slot.0.to_le_bytes()));
                 } else if let Self::HoldKeys { names, .. } = self {
                     out.extend_from_slice(names.as_flattened());
+                } else if let Self::Share { seed, commands, .. } = self {
+                    out.extend_from_slice(&seed.to_le_bytes());
+                    out.extend_from_slice(commands);
                 }
             }
             Self::Try { id, seed, options, exec } => {
@@ -270,6 +322,13 @@ impl<'a> Step<'a> {
                 ids.iter().for_each(|id| id.encode(out));
             }
             Self::KeepAlive { ids } | Self::Renew { ids } => ids.iter().for_each(|id| id.encode(out)),
+            Self::Order { id, index, moment_ms, decision } => {
+                id.encode(out);
+                out.extend_from_slice(&index.to_le_bytes());
+                out.extend_from_slice(&moment_ms.to_le_bytes());
+                out.extend_from_slice(decision.as_bytes());
+            }
+            Self::RunShared { batches } => batches.iter().for_each(|batch| batch.encode(out)),
         }
         bytes
     }
@@ -303,6 +362,13 @@ impl<'a> Step<'a> {
             }
             Some(Command::KeepAlive) => Self::KeepAlive { ids: decode_all(r, AttemptId::decode)? },
             Some(Command::Renew) => Self::Renew { ids: decode_all(r, AttemptId::decode)? },
+            Some(Command::Order) => Self::Order {
+                id: AttemptId::decode(r)?,
+                index: r.u64()?,
+                moment_ms: r.u64()?,
+                decision: Decision::new(r.rest()),
+            },
+            Some(Command::RunShared) => Self::RunShared { batches: decode_all(r, OrderedBatch::decode)? },
             _ => return Err(r.malformed()),
         })
     }
@@ -312,6 +378,10 @@ fn decode_hold<'a>(r: &mut Reader<'a>) -> Result<Step<'a>, WireError> {
     let (id, number, home) = (AttemptId::decode(r)?, r.u8()?, PartitionId(r.u16()?));
     let (flags, known_fence, growth) = (r.u8()?, r.u64()?, r.u64()?);
     let may_wait = flags & MAY_WAIT != 0;
+    if flags & HAS_COMMANDS != 0 {
+        let (seed, commands) = (r.u64()?, r.rest());
+        return Ok(Step::Share { id, number, home, may_wait, known_fence, growth, seed, commands });
+    }
     if flags & HAS_NAMES == 0 {
         let slots = decode_all(r, |r| r.u16().map(Slot))?;
         return Ok(Step::Hold { id, number, home, may_wait, known_fence, growth, slots });

@@ -227,8 +227,11 @@ mod tests {
             UnitKind::Plain,
             UnitKind::Granted(attempt),
             UnitKind::Expired(attempt),
-            UnitKind::Part { attempt, others: None },
-            UnitKind::Part { attempt, others: Some(vec![PartitionId(9)]) },
+            UnitKind::Part { attempt, others: None, home: None },
+            UnitKind::Part { attempt, others: Some(vec![PartitionId(9)]), home: None },
+            UnitKind::Part { attempt, others: None, home: Some(PartitionId(3)) },
+            UnitKind::Part { attempt, others: Some(vec![PartitionId(9)]), home: Some(PartitionId(3)) },
+            UnitKind::Shared { holder: attempt, home: PartitionId(3) },
         ];
         let expected = kinds.map(|kind| Unit { kind, effects: Effects::new(&effects) });
         expected.iter().for_each(|unit| unit.encode(&mut units));

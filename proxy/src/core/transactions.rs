@@ -45,6 +45,7 @@ impl Proxy {
         if origin.step == Command::Keyspace {
             return self.answer_count(origin.attempt, answer);
         }
+        self.coordinator.has_trackers = self.hub.has_trackers();
         self.coordinator.answer(origin, answer, self.upstream.now_us());
         self.follow_coordinator();
     }
@@ -52,7 +53,11 @@ impl Proxy {
     #[inline(never)]
     pub(super) fn sweep_transactions(&mut self) {
         self.coordinator.lost = self.upstream.lost_partitions().to_vec();
-        self.coordinator.sweep(self.upstream.now_us(), |p| self.upstream.is_reachable(p));
+        self.coordinator.sweep(
+            self.upstream.now_us(),
+            |p| self.upstream.is_reachable(p),
+            |p| self.upstream.is_backed_up(p),
+        );
         self.follow_coordinator();
     }
 

@@ -215,7 +215,7 @@ impl Proxy {
                 // Partitions take all writes of an attempt for those of one client, which matters to these two.
                 let may_join = self.upstream.import_mark == 0 && !client.session.is_no_loop();
                 if let Some(map) = ringfort_session::Host::map(&self.upstream) {
-                    self.coordinator.submit(id, command, may_join, map);
+                    self.coordinator.submit(id, command, may_join, map, self.upstream.now_us());
                 }
                 continue;
             }

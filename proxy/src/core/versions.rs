@@ -6,7 +6,7 @@
 use super::Proxy;
 use crate::upstream::Origin;
 use ringfort_session::slab::Slab;
-use ringfort_session::{Answer, Freshness, Host as _};
+use ringfort_session::{Answer, Freshness, Host as _, Slots};
 use ringfort_wire::Version;
 use std::sync::Arc;
 
@@ -64,10 +64,14 @@ impl Proxy {
     pub(super) fn deliver_judged(&mut self, p: u16, origin: Origin, mut reply: Answer<'_>) {
         let partitions = || self.upstream.map().map_or(0, |map| map.partitions.get());
         match origin {
-            Origin::Whole { client: id, ticket, .. } if let Some(version) = take_version(&mut reply) => {
+            Origin::Whole { client: id, ticket, slots } if let Some(version) = take_version(&mut reply) => {
                 let partitions = partitions();
                 let Some(client) = self.clients.get(id) else { return };
-                let freshness = self.heard.judge(&client.noted, partitions, p, version);
+                let freshness = match self.heard.judge(&client.noted, partitions, p, version) {
+                    // A key of another slot may have been written by a client that has seen the transaction elsewhere.
+                    Freshness::AheadOfHold if slots == Slots::Many => Freshness::Torn,
+                    freshness => freshness,
+                };
                 self.answer_read(id, ticket, reply, freshness);
             }
             Origin::Part { gather, part } => {

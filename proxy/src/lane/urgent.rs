@@ -57,6 +57,11 @@ impl<O> Lane<O> {
         self.is_leader_busy = true;
     }
 
+    /// Whether a write waits in the lane although its session is open, and so perhaps for the answers to others.
+    pub(crate) fn is_backed_up(&self) -> bool {
+        self.session.is_some() && (!self.waiting.is_empty() || self.cursor < self.sent.len())
+    }
+
     /// Whether the lane's requests arrive at the leader, even if that has no room for them.
     pub(crate) fn reaches_leader(&self) -> bool {
         self.failures == 0 || self.is_leader_busy

@@ -4,6 +4,8 @@
 //! the lowest busy partition, releases those above, and waits there. Then it asks the rest at once again. After
 //! [`BUSY_ROUNDS_MAX`] such rounds it goes on in ascending order, and waits at each.
 //!
+//! **Shared holds** are taken in the same way. Their other steps are in [`shared`].
+//!
 //! **Further holds.** An [interactive](super::interactive) transaction may meet more slots while it executes. It waits for
 //! those only if they are in one partition above all others. Otherwise a busy slot makes it start again.
 //!
@@ -14,6 +16,7 @@
 mod execution;
 mod moment;
 mod sequence_numbers;
+mod shared;
 
 pub(super) use sequence_numbers::{Publisher, Publishers};
 
@@ -119,11 +122,26 @@ struct PartProgress {
     replies: Vec<u8>,
     /// The encoded writes for the `Run`.
     writes: Vec<u8>,
+    /// The slot for which the last `Hold` that could not wait was busy.
+    busy_slot: Option<Slot>,
+    /// Whether the replies of a shared hold are still to come.
+    lacks_replies: bool,
+    /// Whether they have come, and the partition still has them.
+    keeps_replies: bool,
 }
 
 impl PartProgress {
     fn new(partition: PartitionId) -> Self {
-        Self { partition, state: State::Free, number: 0, replies: Vec::new(), writes: Vec::new() }
+        Self {
+            partition,
+            state: State::Free,
+            number: 0,
+            replies: Vec::new(),
+            writes: Vec::new(),
+            busy_slot: None,
+            lacks_replies: false,
+            keeps_replies: false,
+        }
     }
 }
 
@@ -136,7 +154,14 @@ pub(super) struct Attempt {
     started_us: u64,
     /// When the attempt started, or a step of it was last answered.
     answered_us: u64,
+    /// When the attempt last sent steps, after all earlier ones were answered.
+    round_us: u64,
     phase: Phase,
+    is_shared: bool,
+    /// What the home has answered to `Order`.
+    orders: Vec<u8>,
+    /// Whether the reply of a batch with shared holds has been taken.
+    has_replied: bool,
     /// One for each part of the plan, and then one for each partition that only a further hold is in. The first is the
     /// *home*, whose hold an attempt never releases to wait elsewhere.
     parts: Vec<PartProgress>,
@@ -188,7 +213,11 @@ impl Attempt {
             known_fence,
             started_us: now_us,
             answered_us: now_us,
+            round_us: now_us,
             phase: Phase::Holding,
+            is_shared: plan.is_shared,
+            orders: Vec::new(),
+            has_replied: false,
             parts: plan.partitions().map(PartProgress::new).collect(),
             planned: plan.parts.len(),
             further: OrderedMap::new(),
@@ -259,6 +288,24 @@ impl Attempt {
         parts.filter(|(part, _)| part.state == State::Asked).flat_map(|(_, part)| part.slots.iter().copied())
     }
 
+    /// Whether an unanswered step may be waiting for `slot`, which lies in `partition`.
+    pub(super) fn may_await(&self, slot: Slot, partition: PartitionId) -> bool {
+        let part = self.position(partition).map(|i| &self.parts[i]).filter(|part| part.state == State::Asked);
+        part.is_some_and(|part| {
+            self.phase != Phase::Holding || part.busy_slot.is_none_or(|busy| busy == slot)
+        })
+    }
+
+    /// Whether a step is unanswered.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.unanswered != 0
+    }
+
+    /// The age of the present round of steps, and whether it has several and no answer yet.
+    pub(super) fn round(&self, now_us: u64) -> (u64, bool) {
+        (now_us.saturating_sub(self.round_us), self.unanswered > 1 && self.answered_us == self.round_us)
+    }
+
     /// The slots for which the execution waits.
     pub(super) fn awaited_further_slots(&self) -> impl Iterator<Item = Slot> {
         self.further_slots.iter().copied().take_while(|_| self.phase == Phase::HoldingFurther)
@@ -284,8 +331,8 @@ impl Attempt {
     }
 
     /// The reply of an attempt that has sent its `Commit`.
-    pub(super) fn into_reply(self) -> Vec<u8> {
-        self.reply
+    pub(super) fn into_reply(mut self, plan: &Plan) -> Vec<u8> {
+        if self.is_shared { self.joined_replies(plan) } else { self.reply }
     }
 
     pub(super) fn has_sent_large_commit(&self) -> bool {
@@ -334,6 +381,7 @@ impl Attempt {
             return None;
         }
         let answered = match self.phase {
+            Phase::Holding if self.is_shared => self.share_answered(i, bytes, plan),
             Phase::Holding => self.hold_answered(i, answer),
             // A busy part stays `Asked`, so that an earlier hold in its partition is released.
             Phase::HoldingFurther if matches!(answer, Some(StepAnswer::Busy(_))) => Err(End::Again),
@@ -343,7 +391,14 @@ impl Attempt {
             Phase::Sequencing => self.sequence_numbers_answered(i, bytes),
             Phase::Committing | Phase::Running | Phase::Confirming => match answer {
                 Some(StepAnswer::Done) if self.phase == Phase::Running => Ok(State::Free),
-                Some(StepAnswer::Committed) => Ok(State::Free),
+                Some(StepAnswer::Tried { reply, .. }) if self.phase == Phase::Running && self.is_shared => {
+                    self.keep_replies(i, reply);
+                    Ok(State::Free)
+                }
+                Some(StepAnswer::Committed) => {
+                    self.orders = bytes.unwrap_or_default()[1..].to_vec();
+                    Ok(State::Free)
+                }
                 Some(StepAnswer::Aborted) if self.phase == Phase::Committing => {
                     // Joining large replies may have kept this worker silent. An execution joins them in slices.
                     if self.reply.len() > COPY_SLICE_BYTES && plan.interactive_command().is_none() {
@@ -368,7 +423,11 @@ impl Attempt {
             Err(end) => return Some(end),
         }
         self.unanswered -= 1;
-        if self.unanswered == 0 { self.advance(environment, plan, out) } else { None }
+        if self.unanswered != 0 {
+            return None;
+        }
+        self.round_us = environment.now_us;
+        self.advance(environment, plan, out)
     }
 
     fn hold_answered(&mut self, i: usize, answer: Option<StepAnswer<'_>>) -> Result<State, End> {
@@ -379,7 +438,10 @@ impl Attempt {
                 }
                 Ok(State::Held)
             }
-            Some(StepAnswer::Busy(_)) => Ok(State::Busy),
+            Some(StepAnswer::Busy(slot)) => {
+                self.parts[i].busy_slot = Some(slot);
+                Ok(State::Busy)
+            }
             // Nothing could be evicted for the hold.
             Some(StepAnswer::Error(error))
                 if matches!(
@@ -441,6 +503,8 @@ impl Attempt {
             Phase::Holding if self.parts.iter().any(|part| part.state != State::Held) => {
                 self.take_holds(plan, out)
             }
+            Phase::Holding if self.is_shared => self.order(plan, out),
+            Phase::Committing | Phase::Running if self.is_shared => return self.advance_shared(plan, out),
             Phase::Holding if plan.interactive_command().is_none() => {
                 self.begin_phase(Phase::Trying, 0..self.parts.len(), plan, out)
             }
@@ -503,6 +567,9 @@ impl Attempt {
     }
 
     fn hold(&mut self, i: usize, may_wait: bool, plan: &Plan, out: &mut Output) {
+        if self.is_shared {
+            return self.share(i, may_wait, plan, out);
+        }
         let part = &plan.parts[i];
         let with_unsharded = plan.needs.all_databases.then(|| [&part.slots[..], &[UNSHARDED_SLOT]].concat());
         let slots = with_unsharded.as_ref().unwrap_or(&part.slots);
@@ -522,17 +589,21 @@ impl Attempt {
         names: &[HoldName],
         out: &mut Output,
     ) {
-        self.parts[i].number += 1;
-        let (id, number, home) = (self.id, self.parts[i].number, self.parts[0].partition);
-        let known_fence = if i == 0 { self.known_fence } else { u64::MAX };
+        let (id, (number, home, known_fence)) = (self.id, self.begin_hold(i));
         let names: Vec<_> = names.iter().map(|name| name.to_bytes()).collect();
         let step = match &names[..] {
             [] => Step::Hold { id, number, home, may_wait, known_fence, growth, slots: slots.to_vec() },
             names => Step::HoldKeys { id, number, home, may_wait, known_fence, growth, names },
         };
+        out.send(self.id.number(), self.parts[i].partition, &step);
+    }
+
+    /// Counts the next hold of a part as unanswered. Returns its number, the home, and the fence that it must name.
+    fn begin_hold(&mut self, i: usize) -> (u8, PartitionId, u64) {
         self.unanswered += 1;
         self.parts[i].state = State::Asked;
-        out.send(self.id.number(), self.parts[i].partition, &step);
+        self.parts[i].number += 1;
+        (self.parts[i].number, self.parts[0].partition, if i == 0 { self.known_fence } else { u64::MAX })
     }
 
     fn begin_phase(&mut self, phase: Phase, parts: core::ops::Range<usize>, plan: &Plan, out: &mut Output) {
@@ -543,6 +614,9 @@ impl Attempt {
     /// Sends the `Try`, `Commit` or `Run` of the present phase to one part.
     fn send_step(&mut self, i: usize, plan: &Plan, out: &mut Output) {
         self.parts[i].state = State::Asked;
+        if self.is_shared {
+            return self.send_shared_step(i, out);
+        }
         let (id, part, writes) = (self.id, &self.parts[i], Writes::new(&self.parts[i].writes));
         let mut send = |step: Step<'_>| out.send(id.number(), part.partition, &step);
         match self.phase {

@@ -72,6 +72,11 @@ impl Deadlines {
         self.suspended_since_us = None;
     }
 
+    /// Whether the transaction has had no attempt yet.
+    pub(super) fn is_new(&self) -> bool {
+        self.attempts == 0
+    }
+
     pub(super) fn may_yield(&self) -> bool {
         self.yields < YIELDS_MAX
     }
@@ -105,7 +110,7 @@ impl Coordinator {
             && (suspect.is_some() || self.slot_to_yield(&transaction).is_some())
         {
             // Only the members that need the partition or the slot are to wait for it.
-            self.groups.dissolve(transaction.client);
+            self.groups.regroup(transaction.client);
         } else if let Some(p) = suspect {
             if self.partitions[usize::from(p.0)].asked_us.is_none() {
                 self.keep_alive(p, Vec::new());

@@ -2,7 +2,8 @@
 //!
 //! A commit group is an EXEC with the commands of all its members, so attempts and partitions see one ordinary transaction.
 //! [`queue`] decides which transactions start together. This file begins a group, divides its reply, and *dissolves* it if
-//! anything goes wrong before `Commit`. Its members then run alone, so that nobody gets another's error.
+//! anything goes wrong before `Commit`. After a refusal its members run alone, so that nobody gets another's error. After a
+//! delay they form new groups, in which those that may have caused it are apart from the others.
 //!
 //! # Invariants
 //! - The members are fixed before the first `Hold`. A later member would run at a time before its own request.
@@ -17,18 +18,19 @@ pub(super) use pace::Arrivals;
 pub(super) use queue::Queue;
 #[cfg(test)]
 pub(super) use queue::{MEMBERS_MAX, PARTS_MAX};
+pub(super) use slot_set::SlotSet;
 
 use super::attempt::End;
 use super::plan::Plan;
-use super::{Coordinator, Transaction};
+use super::{Coordinator, Transaction, sharing};
 use crate::limits::Limits;
 use member::{Kind, Member};
 use ringfort_resp::reply;
-use ringfort_ring::PartitionId;
+use ringfort_ring::{PartitionId, Slot};
 use ringfort_session::OwnedCommand;
 use ringfort_wire::ClusterMap;
 
-/// Age from which a group dissolves if it still waits for holds or runs scripts, in µs. It may be behind a long script, or
+/// Least age from which a group dissolves if it still waits for holds or runs scripts, in µs. It may be behind a long script, or
 /// contain one, and most of its members have nothing to do with that.
 pub(super) const SLOW_US: u64 = 500_000;
 /// Most attempts of a group. A script without keys needs one to find its first slots.
@@ -40,9 +42,17 @@ impl Coordinator {
     }
 
     /// Queues a client's EXEC, script or command that needs several slots. The client must have no other unanswered one.
-    pub(crate) fn submit(&mut self, client: u64, command: OwnedCommand, may_join: bool, map: &ClusterMap) {
+    pub(crate) fn submit(
+        &mut self,
+        client: u64,
+        command: OwnedCommand,
+        may_join: bool,
+        map: &ClusterMap,
+        now_us: u64,
+    ) {
         self.follow_map(map);
-        let member = Member::new(client, command, may_join);
+        let mut member = Member::new(client, command, may_join);
+        member.is_shared &= sharing::is_possible(map) && !self.sharing.expects_refusal(&member.slots, now_us);
         self.arrivals.add(&member);
         self.groups.push(member);
     }
@@ -74,6 +84,7 @@ impl Coordinator {
             let Some(owned) = member::join(members) else { continue };
             let command = owned.command();
             let mut plan = Plan::of(&command, &map);
+            plan.is_shared = members[0].is_shared && plan.interactive_command().is_none();
             if members.len() > 1 {
                 plan.strategy.members = members.iter().map(|member| member.commands).collect();
                 plan.strategy.is_of_pipelines = members.iter().all(|member| member.is_batch);
@@ -106,24 +117,52 @@ impl Coordinator {
             }
     }
 
-    /// Dissolves the groups that are [slow](SLOW_US), and lets the queue go on beside all other slow transactions.
+    /// Dissolves the groups that are [slow](SLOW_US) if that helps any member, and lets the queue go on beside all other slow
+    /// transactions.
     pub(super) fn pass_slow_groups(&mut self) {
-        let Some(started_us) = self.environment.now_us.checked_sub(SLOW_US) else { return };
-        self.groups.pass(started_us);
-        let old = self.attempts.iter().take_while(|(_, entry)| entry.1.started_us() <= started_us);
-        let slow = old.filter(|(_, entry)| {
-            let (Transaction { plan, .. }, attempt) = &***entry;
-            let is_executing = plan.interactive_command().is_some() && !attempt.has_sent_commit();
-            plan.is_group() && (attempt.is_taking_holds() || is_executing)
-        });
-        for number in slow.map(|(number, _)| *number).collect::<Vec<_>>() {
-            // No member gets the reply of a group that dissolves.
-            self.end(number, End::NotExecuted(Vec::new()));
+        let now_us = self.environment.now_us;
+        self.groups.pass(now_us.checked_sub(self.patience.for_holds(SLOW_US)));
+        let (mut computing, mut delayed) = (Vec::new(), Vec::new());
+        let old = self.attempts.iter().take_while(|(_, entry)| entry.1.started_us() + SLOW_US <= now_us);
+        for (number, entry) in old.filter(|(_, entry)| entry.0.plan.is_group() && !entry.1.has_sent_commit())
+        {
+            let (Transaction { client, plan, .. }, attempt) = &**entry;
+            let executed_us = attempt.executed_us(now_us);
+            let is_slow = match attempt.is_taking_holds() {
+                true => attempt.started_us() + self.patience.for_holds(SLOW_US) <= now_us,
+                false => executed_us >= self.patience.for_commits(SLOW_US),
+            };
+            let awaits = |slot: &Slot| attempt.may_await(*slot, plan.partition_count.of(*slot));
+            let members = self.groups.members_mut(*client);
+            if is_slow
+                && executed_us != 0
+                && !(attempt.is_waiting() && 2 * attempt.round(now_us).0 >= SLOW_US)
+            {
+                computing.push(*number);
+            } else if is_slow && !members.iter().all(|member| member.slots.iter().any(awaits)) {
+                let causes = members.iter_mut().filter(|member| member.slots.iter().any(awaits));
+                let causes = causes.map(|member| member.delays = member.delays.saturating_add(1)).count();
+                // A script may wait for a slot that it has not declared. A home without keys is left if it stays silent.
+                match causes {
+                    0 => computing.extend((executed_us != 0).then_some(*number)),
+                    _ => delayed.push(*number),
+                }
+            }
+        }
+        // No member gets the reply of a group that dissolves.
+        computing.into_iter().for_each(|number| self.end(number, End::NotExecuted(Vec::new())));
+        for entry in delayed.into_iter().filter_map(|number| self.attempts.remove(&number)) {
+            self.observer.restarted();
+            entry.1.release(&mut self.output);
+            self.groups.regroup(entry.0.client);
         }
     }
 
     /// Answers a committed transaction. The members of a group for which `reply` has nothing have not begun, and wait again.
     pub(super) fn answer_committed(&mut self, transaction: &Transaction, reply: Vec<u8>) {
+        if transaction.is_answered {
+            return;
+        }
         let mut answered = 0;
         if transaction.plan.is_group() {
             let mut rest = &reply[reply::item(&reply, 0).ok().flatten().map_or(0, |(_, head)| head)..];

@@ -71,6 +71,10 @@ pub(super) struct Plan {
     /// False for a large batch without scripts.
     may_become_interactive: bool,
     is_interactive: bool,
+    /// Whether the next attempt shares its holds.
+    pub(super) is_shared: bool,
+    /// Whether the present attempt shares them under a home of its own, which was chosen for want of contention.
+    pub(super) may_change_home: bool,
     pub(super) strategy: Strategy,
     /// The logical bytes that every hold announces at least.
     pub(super) growth_min: u64,
@@ -122,6 +126,8 @@ impl Plan {
             may_become_interactive: false,
             strategy: Strategy { is_of_pipelines: command.is_batch() && !is_plain, ..Strategy::default() },
             is_interactive: command.spec.command != Command::Exec,
+            is_shared: false,
+            may_change_home: false,
             growth_min: 0,
             met_slots: Vec::new(),
             needs: Needs::default(),
@@ -155,6 +161,7 @@ impl Plan {
     pub(super) fn after_split(&self, map: &ClusterMap) -> Self {
         let mut plan = Self {
             strategy: self.strategy.clone(),
+            is_shared: self.is_shared,
             ..Self::of_owned(Arc::clone(&self.command), self.is_plain, map)
         };
         if self.is_interactive {
@@ -186,6 +193,15 @@ impl Plan {
         self.parts.iter_mut().for_each(|part| (part.commands, part.watched_keys) = Default::default());
         self.hold_whole_slots();
         true
+    }
+
+    /// Gives the plan a part without keys in `home`, which must be below all others, in place of any earlier one.
+    pub(super) fn set_home(&mut self, home: Option<PartitionId>) {
+        self.parts.retain(|part| !part.slots.is_empty());
+        if let Some(home) = home.filter(|home| self.position(*home).is_none()) {
+            debug_assert!(self.partitions().all(|other| home < other), "holds are taken in ascending order");
+            self.parts.insert(0, Part::new(home));
+        }
     }
 
     fn hold_whole_slots(&mut self) {
@@ -368,6 +384,11 @@ impl Part {
             self.written_bytes += (encoded.len() + ARG_BYTES * args) as u64;
             self.growth = self.written_bytes.min(FIRST_GROWTH_BYTES_MAX);
         }
+    }
+
+    /// The growth and the commands for a shared hold. No `Try` will measure that growth, so all of it is announced.
+    pub(super) fn batch(&self) -> (u64, &[u8]) {
+        (self.written_bytes, &self.commands)
     }
 
     /// Announces more memory, because the commands have added at least `bytes`.

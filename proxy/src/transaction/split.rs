@@ -6,13 +6,14 @@
 //! | --- | --- |
 //! | has sent no `Commit` | is planned again |
 //! | awaits the answer to its `Commit` | ends by that answer, which the first child of its home gives |
-//! | is committed | is answered |
+//! | is committed | is answered, with the replies that the first children have kept if its holds were shared |
 
 use super::attempt::Attempt;
 use super::held_slots::HeldSlots;
 use super::{Coordinator, Transaction};
+use ringfort_ring::PartitionId;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::distributed::StepAnswer;
+use ringfort_wire::distributed::{Orders, StepAnswer};
 
 impl Coordinator {
     pub(crate) fn has_attempts(&self) -> bool {
@@ -39,12 +40,17 @@ impl Coordinator {
         self.follow_map(map);
         self.held_slots = HeldSlots::default();
         self.queued.extend(self.suspended.drain(..));
+        let collecting: Vec<_> =
+            self.late_commits.extract_if(.., |_, (_, attempt)| attempt.is_committed()).collect();
+        collecting
+            .into_iter()
+            .for_each(|(_, (transaction, attempt))| self.answer_after_split(transaction, attempt));
         for (number, entry) in core::mem::take(&mut self.attempts) {
             let (transaction, attempt) = *entry;
             if attempt.has_sent_commit() && self.environment.may_lose_home() {
                 self.answer_unknown(&transaction, &attempt, attempt.home());
             } else if attempt.is_committed() {
-                self.answer_committed(&transaction, attempt.into_reply());
+                self.answer_after_split(transaction, attempt);
             } else if attempt.has_sent_commit() {
                 self.late_commits.insert(number, (transaction, attempt));
             } else {
@@ -58,15 +64,35 @@ impl Coordinator {
     pub(super) fn end_late_commit(
         &mut self,
         transaction: Transaction,
-        attempt: Attempt,
+        mut attempt: Attempt,
         answer: Option<&[u8]>,
     ) {
         match answer.and_then(StepAnswer::decode) {
-            Some(StepAnswer::Committed) => self.answer_committed(&transaction, attempt.into_reply()),
+            Some(StepAnswer::Committed) => {
+                attempt.learn_after_split(None);
+                self.answer_after_split(transaction, attempt);
+            }
+            Some(StepAnswer::Tried { reply, .. }) => {
+                attempt.learn_after_split(Some(reply));
+                self.answer_after_split(transaction, attempt);
+            }
             Some(StepAnswer::Aborted) => self.queue_again(transaction),
             _ => self.answer_unknown(&transaction, &attempt, attempt.home()),
         }
         self.start_queued();
+    }
+
+    /// Answers a committed attempt of the old partitions, or asks for the next replies that it lacks.
+    fn answer_after_split(&mut self, transaction: Transaction, attempt: Attempt) {
+        let Some(PartitionId(parent)) = attempt.part_without_replies() else {
+            return self.answer_committed(&transaction, attempt.into_reply(&transaction.plan));
+        };
+        let first_child =
+            PartitionId(parent * (self.partitions.len() as u16 / transaction.plan.partition_count.get()));
+        // A new number keeps the answer apart from those to the attempt's earlier steps.
+        self.last_attempt += 1;
+        self.output.send(self.last_attempt, first_child, &Orders(&[]).run_step(attempt.id(), first_child));
+        self.late_commits.insert(self.last_attempt, (transaction, attempt));
     }
 
     fn queue_again(&mut self, mut transaction: Transaction) {

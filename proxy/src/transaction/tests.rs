@@ -10,6 +10,7 @@ mod interactive;
 mod long_holds;
 mod moment;
 mod plans;
+mod shared;
 mod waiting;
 
 use super::timers::{FORGET_US, KEEP_ALIVE_US, OUT_OF_ORDER_US, UNREACHABLE_US};
@@ -39,6 +40,7 @@ struct Bench {
     host: Upstream,
     now_us: u64,
     unreachable: Vec<u16>,
+    are_lanes_backed_up: bool,
     /// The steps that have no answer yet, the oldest first.
     unanswered: Vec<(StepOrigin, Vec<u8>)>,
 }
@@ -66,6 +68,12 @@ fn describe(PartitionId(p): PartitionId, step: &[u8]) -> String {
             format!("Wait {p} #{number}")
         }
         Step::Hold { number, .. } | Step::HoldKeys { number, .. } => format!("Hold {p} #{number}"),
+        Step::Share { home: PartitionId(home), may_wait, .. } => {
+            format!("{} {p} of {home}", if may_wait { "Wait" } else { "Share" })
+        }
+        Step::RunShared { batches } => {
+            format!("Run {p} {:?}", batches.iter().map(|batch| batch.id.number()).collect::<Vec<_>>())
+        }
         Step::Release { number, .. } if number != ALL_HOLDS => format!("Release {p} #{number}"),
         step => format!("{:?} {p}", step.command()),
     }
@@ -78,16 +86,25 @@ fn shown(command: &[u8]) -> String {
 }
 
 impl Bench {
+    /// A coordinator whose cluster has only exclusive holds.
     fn new() -> Self {
+        Self::at_level(level::SHARED_HOLDS - 1)
+    }
+
+    fn at_level(feature_level: u16) -> Self {
         let mut host = Upstream::new(1, DEADLINE_US);
-        host.update_map(ClusterMap {
-            feature_level: level::NEWEST,
-            settings: [].into(),
-            ..testing::map(3, PARTITIONS)
-        });
+        host.update_map(ClusterMap { feature_level, settings: [].into(), ..testing::map(3, PARTITIONS) });
         let clients = Clients::new(1, Default::default()).worker(0);
         let coordinator = Coordinator::new(1, DEADLINE_US, clients.clone());
-        Self { coordinator, clients, host, now_us: 0, unreachable: Vec::new(), unanswered: Vec::new() }
+        Self {
+            coordinator,
+            clients,
+            host,
+            now_us: 0,
+            unreachable: Vec::new(),
+            are_lanes_backed_up: false,
+            unanswered: Vec::new(),
+        }
     }
 
     /// A transaction whose holds are granted, and whose `Try` steps are unanswered.
@@ -201,7 +218,11 @@ impl Bench {
     /// Lets time pass, sweeps once, and returns the output.
     fn wait(&mut self, us: u64) -> String {
         self.now_us += us;
-        self.coordinator.sweep(self.now_us, |partition| !self.unreachable.contains(&partition.0));
+        self.coordinator.sweep(
+            self.now_us,
+            |partition| !self.unreachable.contains(&partition.0),
+            |_| self.are_lanes_backed_up,
+        );
         self.output()
     }
 }

@@ -10,7 +10,7 @@ use ringfort_wire::distributed::Step;
 
 /// Age from which an attempt gives up if one of its partitions cannot be reached, in µs. A redirection takes less.
 pub(super) const UNREACHABLE_US: u64 = 50_000;
-/// How long an attempt keeps a hold above one that is unanswered, in µs. Even a `Hold` that may not wait in its partition
+/// How long at least an attempt keeps a hold above one that is unanswered, in µs. Even a `Hold` that may not wait in its partition
 /// can wait in its lane, behind writes that wait for other attempts. Those attempts may in turn wait for the higher hold.
 pub(super) const OUT_OF_ORDER_US: u64 = 100_000;
 const OUT_OF_ORDER_DOUBLINGS_MAX: u8 = 4;
@@ -23,11 +23,17 @@ pub(super) const RENEW_US: u64 = 500_000;
 pub(super) const FORGET_US: u64 = 200_000;
 
 impl Coordinator {
-    /// Does what depends on time. `is_reachable` tells whether the lane of a partition is getting through to its leader.
-    pub(crate) fn sweep(&mut self, now_us: u64, is_reachable: impl Fn(PartitionId) -> bool) {
+    /// Does what depends on time. `is_reachable` tells whether the lane of a partition is getting through to its leader,
+    /// and `is_backed_up` whether writes wait in it.
+    pub(crate) fn sweep(
+        &mut self,
+        now_us: u64,
+        is_reachable: impl Fn(PartitionId) -> bool,
+        is_backed_up: impl Fn(PartitionId) -> bool,
+    ) {
         self.environment.now_us = now_us;
         self.pass_slow_groups();
-        self.give_up_stalled(&is_reachable);
+        self.give_up_stalled(&is_reachable, is_backed_up);
         self.give_up_lost();
         self.end_waits();
         self.announce();
@@ -61,7 +67,11 @@ impl Coordinator {
 
     /// Ends the undecided attempts that wait for a long transaction, that need a partition which is not serving, or that
     /// may be part of a deadlock.
-    fn give_up_stalled(&mut self, is_reachable: impl Fn(PartitionId) -> bool) {
+    fn give_up_stalled(
+        &mut self,
+        is_reachable: impl Fn(PartitionId) -> bool,
+        is_backed_up: impl Fn(PartitionId) -> bool,
+    ) {
         let mut stalled = Vec::new();
         for (transaction, attempt) in self.old_attempts().filter(|(_, attempt)| !attempt.has_sent_commit()) {
             let (deadlines, now_us) = (&transaction.deadlines, self.environment.now_us);
@@ -69,7 +79,9 @@ impl Coordinator {
             let is_silent = |p: PartitionId| {
                 let asked_us = self.partitions[usize::from(p.0)].asked_us;
                 attempt.is_taking_holds()
-                    && asked_us.is_some_and(|us| us + deadlines.stretched(KEEP_ALIVE_US) <= now_us)
+                    && asked_us.is_some_and(|us| {
+                        us + deadlines.stretched(self.patience.for_commits(KEEP_ALIVE_US)) <= now_us
+                    })
             };
             let suspect =
                 attempt.partitions().find(|p| !is_reachable(*p) || is_silent(*p) || self.has_timed_out(*p));
@@ -84,6 +96,12 @@ impl Coordinator {
             // A further hold cannot be taken in order. Its limit doubles, or a slow disk could end every attempt.
             let limit_us =
                 OUT_OF_ORDER_US << transaction.plan.out_of_order_attempts.min(OUT_OF_ORDER_DOUBLINGS_MAX);
+            // Holds that are on their way are answered within a commit. Those in a lane may be part of a deadlock, whose
+            // length must not count as that of a commit.
+            let limit_us = match attempt.partitions().any(&is_backed_up) {
+                true => self.patience.for_commits(limit_us),
+                false => self.patience.for_holds(limit_us),
+            };
             let is_out_of_order = attempt
                 .holds_out_of_order_since_us()
                 .is_some_and(|us| us + limit_us <= self.environment.now_us);

@@ -64,7 +64,7 @@ impl Upstream {
     }
 
     /// Moves the calls that parents have not executed to the children's lanes. `divide` routes a call among the given
-    /// partitions of the map. It also gets every step but `Commit`, and must drop those.
+    /// partitions of the map. It also gets every step but `Commit` and `Order`, and must drop those.
     #[cold]
     pub(crate) fn pass_to_children(
         &mut self,
@@ -77,8 +77,7 @@ impl Upstream {
         for Partition { lane, owners, .. } in parents {
             // No hold exists at a seal, so it does not matter whether one was granted before.
             let is_hold = |origin: &Origin| matches!(origin, Origin::Step(_));
-            let is_commit =
-                |origin: &Origin| matches!(origin, Origin::Step(step) if step.step == Command::Commit);
+            let is_commit = |origin: &Origin| matches!(origin, Origin::Step(step) if matches!(step.step, Command::Commit | Command::Order));
             for (position, Call { origin, deadline_us, body }) in lane.take_unexecuted(is_hold, is_commit) {
                 self.calls -= 1;
                 for (p, origin, body) in divide(map, owners.clone(), origin, body) {

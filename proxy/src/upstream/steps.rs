@@ -35,6 +35,12 @@ impl Upstream {
             && partition.leader.is_some_and(|node| self.up_link(p, node).is_some())
     }
 
+    /// Whether a `Hold` may be waiting in a partition's lane, and is not just about to leave.
+    pub(crate) fn is_backed_up(&self, PartitionId(p): PartitionId) -> bool {
+        let partition = &self.partitions[usize::from(p)];
+        !partition.is_ready && partition.lane.is_backed_up()
+    }
+
     pub(crate) fn now_us(&self) -> u64 {
         self.now_us
     }

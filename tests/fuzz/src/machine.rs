@@ -12,7 +12,9 @@ use ringfort_engine::shard::machine::{PartitionMachine, ReadOutcome};
 use ringfort_resp::{Command, Keys, Protocol, level};
 use ringfort_ring::{PartitionId, slot_of};
 use ringfort_store::{Evictor, MemoryLimit, Name, Policy, Store};
-use ringfort_wire::distributed::{AttemptId, Decision, HoldName, Step, Write, WriteSource, Writes, step_of};
+use ringfort_wire::distributed::{
+    AttemptId, Decision, HoldName, OrderedBatch, Step, Write, WriteSource, Writes, step_of,
+};
 use ringfort_wire::entry::{Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion, put_command};
@@ -245,7 +247,7 @@ fn exec(input: &mut Input<'_>) -> Vec<u8> {
 /// either two keys (1 each), or the number of writes (1) and the writes.
 #[expect(clippy::disallowed_methods, reason = "there are no implied tags here")]
 fn step(input: &mut Input<'_>) -> Vec<u8> {
-    let (kind, id, flags) = (input.u8() % 8, AttemptId::new(0, (input.u8() % 4).into()), input.u8());
+    let (kind, id, flags) = (input.u8() % 12, AttemptId::new(0, (input.u8() % 4).into()), input.u8());
     let (flag, number) = (flags & 1 == 0, flags >> 6);
     let mut writes = Vec::new();
     if matches!(kind, 3 | 4) {
@@ -275,7 +277,29 @@ fn step(input: &mut Input<'_>) -> Vec<u8> {
         4 => Step::Run { id, writes },
         5 => Step::Release { id, number },
         6 => Step::Resolve { id },
-        _ => Step::Forget { ids: vec![id], is_from_finisher: flag },
+        7 => Step::Forget { ids: vec![id], is_from_finisher: flag },
+        8 | 9 => {
+            let (home, commands) = (PartitionId((kind - 8).into()), &mut Vec::new());
+            (0..input.u8() % 4).for_each(|_| put_command(commands, |out| out.extend(command(input))));
+            return Step::Share {
+                id,
+                number,
+                home,
+                may_wait: flag,
+                known_fence: u64::MAX,
+                growth: 0,
+                seed: 0,
+                commands,
+            }
+            .encode();
+        }
+        10 => Step::Order { id, index: number.into(), moment_ms: 0, decision: Decision::new(&[]) },
+        _ => {
+            let ids = [AttemptId::new(0, number.into()), id];
+            Step::RunShared {
+                batches: ids.map(|id| OrderedBatch { id, moment_ms: u64::from(flag) << 62 }).to_vec(),
+            }
+        }
     }
     .encode()
 }

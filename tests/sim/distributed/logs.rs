@@ -14,7 +14,7 @@ use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::{Command, Effects};
 use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId, unsharded_slot};
 use ringfort_store::EffectLog;
-use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, StepAnswer, step_of};
+use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, StepAnswer, Writes, step_of};
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::hello::Channel;
 use ringfort_wire::map::split::{splits_of, without_splits};
@@ -25,6 +25,10 @@ use ringfort_wire::{FrameKind, frame};
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Counts {
     pub(crate) commits: u64,
+    /// Those of the commits that had shared holds.
+    pub(crate) batches: u64,
+    /// Entries after which two batches held a key that one of them writes.
+    pub(crate) shared_keys: u64,
     /// Attempts that a home has refused, so that their transactions started again.
     pub(crate) restarts: u64,
     pub(crate) waiting_writes: u64,
@@ -70,6 +74,8 @@ struct Partition {
     first_state: Vec<u8>,
     /// The index of the entry that last changed the seal.
     seal_index: u64,
+    /// The [place](Attempt::place) of the last batch of each home that has run.
+    last_places: OrderedMap<PartitionId, u64>,
 }
 
 #[derive(Debug, Default)]
@@ -88,6 +94,8 @@ struct Attempt {
     home: Option<PartitionId>,
     /// The index at which the home has granted its hold.
     home_index: u64,
+    /// For a committed batch with shared holds, a number that ascends with the commits.
+    place: Option<u64>,
     /// For each hold, by partition and number, the lowest partition in which another hold of the attempt has waited
     /// meanwhile.
     waited: OrderedMap<(PartitionId, u8), PartitionId>,
@@ -132,6 +140,7 @@ impl Logs {
             first_await: None,
             entries: Vec::new(),
             seal_index: 0,
+            last_places: OrderedMap::new(),
         });
         Self {
             partitions: partitions.collect(),
@@ -260,11 +269,19 @@ impl Logs {
         }
         let mut granted: Vec<_> = before.iter().filter(|hold| hold.granted_ms.is_some()).collect();
         self.counts.shared_slots += u64::from(partition.has_shared_slot());
+        self.counts.shared_keys += u64::from(laws::sharing_needs_one_home(&partition.holds)?);
         let mut ids: OrderedSet<_> = before.iter().chain(&partition.holds).map(|hold| hold.attempt).collect();
         for (op, answer) in ops.iter().zip(&answers).filter(|(op, _)| op.kind == OpKind::Command) {
             match (step_of(op.body), answer) {
                 (None, None) => self.counts.waiting_writes += 1,
                 (None, Some(answer)) => self.counts.crosses_slots += u64::from(has_crossed_slots(answer)),
+                (Some(Command::RunShared), _) => {
+                    let Ok(Step::RunShared { batches }) = Step::decode(op.body) else { unreachable!() };
+                    for batch in batches {
+                        let run = Step::Run { id: batch.id, writes: Writes::new(&[]) };
+                        ids.extend(self.follow_step(p, &run, None, &mut granted)?);
+                    }
+                }
                 (Some(_), Some(answer)) => {
                     let step = Step::decode(op.body).unwrap();
                     if let Step::Renew { ids } = &step {
@@ -289,6 +306,8 @@ impl Logs {
     ) -> Result<Option<AttemptId>, laws::Violation> {
         let (Step::Hold { id, .. }
         | Step::HoldKeys { id, .. }
+        | Step::Share { id, .. }
+        | Step::Order { id, .. }
         | Step::Commit { id, .. }
         | Step::Run { id, .. }
         | Step::Release { id, .. }
@@ -313,6 +332,28 @@ impl Logs {
                 }
                 end_holds(ALL_HOLDS)
             }
+            (Step::Order { decision, index, .. }, Some(StepAnswer::Committed)) => {
+                if !std::mem::replace(&mut attempt.is_committed, true) {
+                    self.counts.commits += 1;
+                    self.counts.batches += 1;
+                    (attempt.home, attempt.home_index, attempt.place) =
+                        (Some(p), *index, Some(self.counts.batches));
+                    for partition in decision.map(|(other, _)| other).chain([p]) {
+                        attempt.runs.entry(partition).or_default();
+                        let holds = &self.partitions[usize::from(partition.0)].holds;
+                        let writes =
+                            |hold: &HoldView| hold.written.as_ref().is_some_and(|names| !names.is_empty());
+                        if partition == p || holds.iter().any(|hold| hold.attempt == id && writes(hold)) {
+                            attempt.writers.insert(partition);
+                        }
+                    }
+                }
+                end_holds(ALL_HOLDS)
+            }
+            (Step::Share { number, .. }, answer) if !matches!(answer, Some(StepAnswer::Fenced(_))) => {
+                end_holds(number - 1);
+                Vec::new()
+            }
             (Step::Run { .. }, _) => end_holds(ALL_HOLDS),
             (Step::Release { number, .. }, _) => {
                 end_holds(*number);
@@ -335,7 +376,11 @@ impl Logs {
         };
         if !ran.is_empty() {
             *attempt.runs.entry(p).or_default() += 1;
-            attempt.run_at.insert(p, self.partitions[usize::from(p.0)].index);
+            let partition = &mut self.partitions[usize::from(p.0)];
+            attempt.run_at.insert(p, partition.index);
+            if let Some((home, place)) = attempt.home.zip(attempt.place) {
+                laws::order_of_home(partition.last_places.insert(home, place), place)?;
+            }
         }
         for hold in ran {
             laws::ascending_waits(p, attempt.waited.get(&(p, hold.number)).copied())?;
@@ -401,7 +446,11 @@ impl Logs {
             bytes = &bytes[f.consumed..];
             if f.kind == FrameKind::Request
                 && let Ok(request) = Request::decode(f.body)
-                && let Ok(Step::Run { id, .. }) = Step::decode(request.command)
+                && let Some(id) = match Step::decode(request.command) {
+                    Ok(Step::Run { id, .. }) => Some(id),
+                    Ok(Step::RunShared { batches }) => batches.last().map(|batch| batch.id),
+                    _ => None,
+                }
             {
                 self.counts.deliveries += u64::from(self.has_hold(request.partition, id));
             }
@@ -439,7 +488,7 @@ impl Partition {
         let unsharded = [16, 31].map(|database| unsharded_slot(database).unwrap().0);
         let mut resting = Vec::new();
         for hold in std::mem::take(&mut self.holds) {
-            let Some(granted_ms) = hold.granted_ms else { continue };
+            let Some(granted_ms) = hold.granted_ms.filter(|_| hold.written.is_none()) else { continue };
             // A hold does not cover the unsharded databases, but the digest of their slots does.
             let may_change = |slot| unsharded.contains(&slot) || self.may_expire(slot, granted_ms, ops);
             let slots: Vec<_> =
@@ -495,8 +544,11 @@ impl Partition {
     fn follow_claims(&mut self, admitted: &[Op<'_>], before: &[HoldView]) {
         let has = |holds: &[HoldView], name| holds.iter().any(|hold| (hold.attempt, hold.number) == name);
         for op in admitted.iter().filter(|op| op.kind == OpKind::Command) {
-            if let Ok(Step::Hold { id, number, growth, .. } | Step::HoldKeys { id, number, growth, .. }) =
-                Step::decode(op.body)
+            if let Ok(
+                Step::Hold { id, number, growth, .. }
+                | Step::HoldKeys { id, number, growth, .. }
+                | Step::Share { id, number, growth, .. },
+            ) = Step::decode(op.body)
                 && !has(before, (id, number))
             {
                 self.claims.insert((id, number), growth);

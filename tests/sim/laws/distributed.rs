@@ -50,6 +50,64 @@ pub(crate) fn one_outcome(is_committed: bool, is_aborted: bool, runs: u32, is_he
     })
 }
 
+/// A partition runs the batches of a home in the order of that home's log. `place` and `last` ascend with that order, and are
+/// those of the batch that runs and of the one before it.
+///
+/// # Errors
+/// A batch has run behind a later one.
+pub(crate) fn order_of_home(last: Option<u64>, place: u64) -> CheckResult {
+    require("batches run in the order of their home", last < Some(place), || {
+        format!("{place} has run after {last:?}")
+    })
+}
+
+/// Two granted holds have a key that one of them may write only if both are shared and have one home. Returns whether two do.
+///
+/// # Errors
+/// Nothing orders two holds of a key.
+pub(crate) fn sharing_needs_one_home(holds: &[HoldView]) -> Result<bool, super::Violation> {
+    let meets = |writer: &HoldView, other: &HoldView| {
+        let written = writer.written.as_ref().unwrap_or(&writer.names);
+        written.iter().any(|name| other.names.iter().any(|held| held.conflicts_with(*name)))
+    };
+    let granted = holds.iter().filter(|hold| hold.granted_ms.is_some());
+    let mut is_any_shared = false;
+    for batch in granted.clone().filter(|hold| hold.written.is_some()) {
+        for other in
+            granted.clone().filter(|other| *other != batch && (meets(batch, other) || meets(other, batch)))
+        {
+            require(
+                "only the batches of one home share a key",
+                other.written.is_some() && other.home == batch.home,
+                || format!("{batch:?} and {other:?}"),
+            )?;
+            is_any_shared = true;
+        }
+    }
+    Ok(is_any_shared)
+}
+
+/// A batch takes a few commits, however many others want its keys. It needs three, each of which may find a sync under way,
+/// and may have to wait for the group before it.
+///
+/// # Errors
+/// The batch has taken turns with others, or has started again.
+pub(crate) fn few_commits(waited_us: u64, sync_us: u64) -> CheckResult {
+    require("a batch takes a few commits", waited_us <= 12 * sync_us, || {
+        format!("it took {waited_us} µs, and a sync {sync_us}")
+    })
+}
+
+/// A load regains its rate soon after a pause. `before` and `after` count its requests in equal times.
+///
+/// # Errors
+/// The load has collapsed, or has never run.
+pub(crate) fn regained_rate(before: u64, after: u64) -> CheckResult {
+    require("a load regains its rate", before != 0 && 4 * after >= 3 * before, || {
+        format!("{before} requests, and then {after}")
+    })
+}
+
 /// Each write of a `Run` replies as it did in its `Try`. Pass [`PartitionMachine::differing_writes`].
 ///
 /// # Errors
@@ -148,6 +206,8 @@ mod tests {
             number: 1,
             names: vec![HoldName::of_slot(3)],
             granted_ms: Some(4),
+            home: PartitionId(0),
+            written: None,
         };
         refuses(held_slots_rest(&hold, 5, 5), &[held_slots_rest(&hold, 5, 6)]);
     }

@@ -40,6 +40,7 @@
 //! | `steady_terms`, `within_window` | our own: `docs/internals/bulk.md` |
 //! | `known_history`, `no_false_divergence` | our own: `docs/internals/histories.md` |
 //! | [`growing_map`], [`minted_once`] | our own: the meta group's map |
+//! | [`order_of_home`], [`sharing_needs_one_home`] | deterministic execution in the order of one log (Thomson et al. 2012, Calvin) |
 //! | [`held_slots_rest`], [`one_outcome`], [`nothing_left`] | two-phase commit with strict two-phase locking (Bernstein et al. 1987, 3.5 and 7.3) |
 //! | [`undivided_transactions`], [`exact_backup`] | our own: `docs/internals/backup.md` |
 //! | `no_early_expiry`, `right_time`, `wrong_clock_leads_nothing` | our own: `docs/internals/clocks.md` |
@@ -93,8 +94,9 @@ pub(crate) use consensus::{
     leader_append_only, leader_completeness, legal_change, log_matching, state_machine_safety,
 };
 pub(crate) use distributed::{
-    ascending_waits, held_digest, held_slots, held_slots_rest, nothing_left, nothing_returns, one_moment,
-    one_outcome, one_place, renewed_holds_live, run_as_tried, unchanged_elsewhere, waiting_writes,
+    ascending_waits, few_commits, held_digest, held_slots, held_slots_rest, nothing_left, nothing_returns,
+    one_moment, one_outcome, one_place, order_of_home, regained_rate, renewed_holds_live, run_as_tried,
+    sharing_needs_one_home, unchanged_elsewhere, waiting_writes,
 };
 pub(crate) use durability::{synced_under_fsync, written_before_acknowledged};
 pub(crate) use fitness::{few_useless_moves, no_ignored_transfer, rarer_relapses, slow_node_leads_nothing};

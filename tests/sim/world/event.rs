@@ -87,6 +87,7 @@ pub(super) enum Event {
     Channels,
     /// Clients whose pipelines keep their order take a step.
     Pipelines,
+    Crowd,
     /// The clients of distributed transactions take a step.
     Transactions,
     /// A proxy that has stopped in the middle of a transaction dies, and a new one takes its place.

@@ -9,6 +9,7 @@ mod caches;
 mod channels;
 mod clients;
 pub(crate) mod clocks;
+pub(crate) mod contention;
 mod distributed;
 mod durability;
 mod event;
@@ -128,6 +129,7 @@ pub(crate) struct World {
     budgets: memory::Budgets,
     splits: splits::Splits,
     growth: growth::Growth,
+    contention: contention::Contention,
     workload: Workload,
     pub(crate) scripts: scripts::Scripts,
     pub(crate) functions: functions::Functions,
@@ -251,6 +253,7 @@ impl World {
             budgets: Default::default(),
             splits: splits::Splits::of(&options),
             growth: Default::default(),
+            contention: Default::default(),
             workload: Workload::of(options.seed),
             scripts: scripts::Scripts::default(),
             functions: Default::default(),
@@ -399,6 +402,9 @@ impl World {
         if channels::is_in(self.options.seed) {
             self.after(0, Event::Channels);
         }
+        if self.options.crowd.is_some() {
+            self.after(0, Event::Crowd);
+        }
         if crate::pipelines::is_in(self.options.seed) {
             self.after(0, Event::Pipelines);
         }
@@ -535,6 +541,7 @@ impl World {
             | Event::Caches
             | Event::Channels
             | Event::Pipelines
+            | Event::Crowd
             | Event::Transactions
             | Event::ReplaceProxy { .. }
             | Event::Change
@@ -684,6 +691,7 @@ impl World {
             }
             Event::Caches => self.use_caches(),
             Event::Channels => self.use_channels(),
+            Event::Crowd => self.options.crowd.map_or(Ok(()), |crowd| self.use_crowd(crowd)),
             Event::Pipelines => self.use_pipelines(),
             Event::Transactions => self.use_transactions(),
             Event::ReplaceProxy { proxy } => self.replace_proxy(proxy),

@@ -398,6 +398,8 @@ impl World {
         let is_slow = self.now < self.nodes[node].slow_until;
         let after = if is_slow {
             self.rng.spread(self.options.sync_us, 2 * SECOND)
+        } else if self.options.crowd.is_some() {
+            self.options.sync_us
         } else {
             self.rng.spread(50, self.options.sync_us)
         };

@@ -200,6 +200,8 @@ impl Report {
             ("distributed_snapshots", self.distributed.snapshots),
             ("distributed_crosses_slots", self.distributed.crosses_slots),
             ("distributed_busy_holds", self.distributed.busy_holds),
+            ("distributed_batches", self.distributed.batches),
+            ("distributed_shared_keys", self.distributed.shared_keys),
             ("distributed_shared_slots", self.distributed.shared_slots),
             ("distributed_lost_overlays", self.distributed.lost_overlays),
             ("distributed_announcements", self.distributed.announcements),
@@ -319,6 +321,8 @@ impl Report {
         self.distributed.snapshots += other.distributed.snapshots;
         self.distributed.crosses_slots += other.distributed.crosses_slots;
         self.distributed.busy_holds += other.distributed.busy_holds;
+        self.distributed.batches += other.distributed.batches;
+        self.distributed.shared_keys += other.distributed.shared_keys;
         self.distributed.shared_slots += other.distributed.shared_slots;
         self.distributed.lost_overlays += other.distributed.lost_overlays;
         self.distributed.announcements += other.distributed.announcements;

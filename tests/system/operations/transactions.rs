@@ -70,13 +70,20 @@ fn a_slot_whose_home_is_down_is_shown_as_stuck_until_a_finisher_frees_it() {
 fn a_proxy_names_a_key_that_transactions_keep_waiting_for() {
     let mut cluster = Cluster::one_node();
     let mut clients: Vec<_> = (0..32).map(|_| cluster.client()).collect();
-    let transaction = ["MULTI", "INCR hot:a", "INCR hot:b", "EXEC"].map(encode_line).concat();
-    assert_ne!(partition_of(&cluster, "hot:a"), partition_of(&cluster, "hot:b"));
-    eventually("the warning", START, || {
-        clients.iter_mut().for_each(|client| client.send(&transaction).expect("sent"));
+    let mut run_all = |transaction: &[u8]| {
+        clients.iter_mut().for_each(|client| client.send(transaction).expect("sent"));
         for client in &mut clients {
             assert!([(); 4].map(|()| client.reply())[3].starts_with("*2"));
         }
+    };
+    // Transactions of plain commands share their keys, and never wait for each other.
+    (0..20).for_each(|_| run_all(&["MULTI", "INCR hot:a", "INCR hot:b", "EXEC"].map(encode_line).concat()));
+    assert!(cluster.client().call("INFO stats").contains("transaction_slot_waits:0"));
+    assert_eq!(cluster.client().call("INCR hot:b"), ":641\r\n");
+    let transaction = ["MULTI", "SETBIT hot:a 0 1", "INCR hot:b", "EXEC"].map(encode_line).concat();
+    assert_ne!(partition_of(&cluster, "hot:a"), partition_of(&cluster, "hot:b"));
+    eventually("the warning", START, || {
+        run_all(&transaction);
         let log = cluster.proxy().output();
         let is_warning = |line: &str| line.contains("keep waiting") && line.contains("key=\"hot:");
         if log.lines().any(is_warning) { Ok(()) } else { Err(log) }

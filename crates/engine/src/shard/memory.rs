@@ -367,8 +367,9 @@ impl<'a> GrowthSum<'a> {
             }
             Some((body, command, args)) => self.add_command(body.database(), command, &args),
             // A transaction's growth counts from its hold on, because its `Run` cannot be refused.
-            None if let Ok(Step::Hold { growth, .. } | Step::HoldKeys { growth, .. }) =
-                Step::decode(op.body) =>
+            None if let Ok(
+                Step::Hold { growth, .. } | Step::HoldKeys { growth, .. } | Step::Share { growth, .. },
+            ) = Step::decode(op.body) =>
             {
                 self.bytes += growth.min(GROWTH_BYTES_MAX)
             }

@@ -308,11 +308,16 @@ impl Reads {
         let mut read_ms = read.time_ms.map_or(now_ms, |ms| ms.clamp(machine.log_time_ms(), now_ms));
         let mut is_ahead_of_hold = false;
         // The client's writes are applied by now, so the read's place in the queues is behind them.
-        if !is_followers && cx.slot_waits_of(read.body).has_queue {
+        if cx.slot_waits_of(read.body).has_queue {
             let mut noted = None;
             let queued = read.queued.unwrap_or_else(|| noted.insert(machine.queue_read(read.body)));
             let after = (read.seq != 0 || read.after_batch != 0).then_some((read.session, read.seq));
-            match machine.read_turn(queued, after, now_ms) {
+            let turn = match is_followers {
+                true if machine.is_behind_batch(queued) => ReadTurn::Wait,
+                true => ReadTurn::Now,
+                false => machine.read_turn(queued, after, now_ms),
+            };
+            match turn {
                 ReadTurn::Now => {}
                 ReadTurn::At(granted_ms) => {
                     read_ms = granted_ms.min(now_ms);

@@ -114,7 +114,7 @@ pub(crate) fn without<'a>(skips: &[Skip], replica: u64, index: u64, bytes: &'a [
     builder.finish(entry.feature_level, entry.log_time_ms, entry.seed).into()
 }
 
-/// The `Commit` or `Run` of a transaction without this partition's writes; `None` for any other command. Such a step must
+/// The `Commit`, `Run` or `Share` of a transaction without this partition's writes; `None` for any other command. Such a step must
 /// still free its slots, or a finisher would send the same writes again.
 fn without_writes(command: &[u8]) -> Option<Vec<u8>> {
     let writes = Writes::new(&[]);
@@ -123,6 +123,9 @@ fn without_writes(command: &[u8]) -> Option<Vec<u8>> {
             Some(Step::Commit { id, index, writes, decision }.encode())
         }
         Step::Run { id, .. } => Some(Step::Run { id, writes }.encode()),
+        Step::Share { id, number, home, may_wait, known_fence, growth, seed, .. } => Some(
+            Step::Share { id, number, home, may_wait, known_fence, growth, seed, commands: &[] }.encode(),
+        ),
         _ => None,
     }
 }

@@ -15,7 +15,7 @@ fn reaches_store(spec: &CommandSpec) -> bool {
         && spec.subcommands.is_empty()
         && !command.is_script()
         && !matches!(command, Command::Renew | Command::Announce | Command::Seal | Command::Unseal)
-        && !matches!(command, Command::ExpireDue | Command::ImportPlace)
+        && !matches!(command, Command::ExpireDue | Command::ImportPlace | Command::Order | Command::RunShared)
         && !command.is_about_scripts()
         && !matches!(command, Command::Exec | Command::Watch | Command::PutBack | Command::Follow)
         && !(Command::Hold..=Command::Put).contains(&command)

@@ -344,7 +344,7 @@ impl CommandSpec {
         let listed = match self.command {
             Command::PutBack => Command::LPush,
             Command::SlotCount | Command::SlotKeys => Command::Cluster,
-            Command::Renew | Command::Announce => Command::Exec,
+            Command::Renew | Command::Announce | Command::Order | Command::RunShared => Command::Exec,
             Command::SortElements | Command::SortStore => Command::Sort,
             Command::Seal | Command::Unseal => Command::Ringfort,
             Command::Keyspace => Command::Info,

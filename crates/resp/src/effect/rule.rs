@@ -78,7 +78,7 @@ impl EffectRule {
             XAdd | XTrim | XSetId | XDelEx | XAckDel | XReadGroup | XClaim | XAutoClaim => Self::Stream,
             XGroup => Self::StreamGroup,
             Exec | Eval | EvalSha | FCall | PutBack | Commit | Run | ExpireDue | Hold | Release | Resolve
-            | Forget | Renew | LockAcquire | LockRenew | LockRelease | ScriptKeep | ScriptFlush | ScriptBudget
+            | Forget | Renew | Order | RunShared | LockAcquire | LockRenew | LockRelease | ScriptKeep | ScriptFlush | ScriptBudget
             | ScriptTime | UseSequenceNumbers | ConfirmSequenceNumbers | FunctionKeep | Follow | Seal | Unseal | ImportPlace => Self::Nothing,
             Get | Exists | MGet | Ttl | PTtl | DbSize | GetRange | SubStr | StrLen | Lcs | Touch | Type
             | ExpireTime | PExpireTime | Object | Memory | Scan | Keys | RandomKey | SlotCount | SlotKeys

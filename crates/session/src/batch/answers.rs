@@ -166,6 +166,9 @@ impl Session {
                 self.answer(later, &refusal);
             }
         }
+        if is_step {
+            self.refuse_publications_behind(ticket, &refusal);
+        }
     }
 
     /// Like [`Self::notice_error`], for the command just decoded, which the session itself refuses.

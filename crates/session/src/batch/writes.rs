@@ -191,6 +191,7 @@ impl Batch {
             commands += entry.kind.commands();
             let fits = matches!(entry.kind, Kind::Read | Kind::Write | Kind::Exec(_))
                 && entry.unsharded == first.unsharded
+                && !entry.must_lead
                 && entry.bytes.end - first.bytes.start <= BATCH_BYTES_MAX
                 && commands <= COMMANDS_MAX
                 && i - end <= READS_BETWEEN_MAX

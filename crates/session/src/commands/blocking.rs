@@ -242,17 +242,26 @@ impl Session {
     /// Executes WAIT or WAITAOF. They block for writes that only a leader has acknowledged. A majority holds all others,
     /// so otherwise only a WAIT for more replicas blocks, or a WAITAOF for a sync.
     pub(crate) fn wait_for_followers(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) {
-        let args = self.input.args(start, 0);
+        match self.wait_of(spec, self.input.args(start, 0), host) {
+            Some((shape, slots)) => self.start_wait(spec, start, self.new_wait(spec, start, shape, slots)),
+            None => self.execute(spec, start, host),
+        }
+    }
+
+    /// What a WAIT or WAITAOF blocks for; `None` if it is answered at once.
+    pub(crate) fn wait_of(
+        &self,
+        spec: &CommandSpec,
+        args: Args<'_>,
+        host: &dyn Host,
+    ) -> Option<(Shape, Vec<Slot>)> {
         let clients = self.connection.clients.all();
         let for_commits =
             || self.connection.acknowledgement.has_marked().then(|| commits(spec, args, host, clients))?;
         let for_more =
             if spec.command == Command::Wait { followers(args, host) } else { sync(args, host, clients) };
         let for_count = || (spec.command == Command::WaitAof).then(|| sync_count(args, host, clients))?;
-        match for_more.or_else(for_commits).or_else(for_count) {
-            Some((shape, slots)) => self.start_wait(spec, start, self.new_wait(spec, start, shape, slots)),
-            None => self.execute(spec, start, host),
-        }
+        for_more.or_else(for_commits).or_else(for_count)
     }
 
     /// Has the SAVE or BGSAVE at `start` wait for a [`Goal::Save`]. Its client does not count as blocked.

@@ -196,7 +196,7 @@ impl Connection {
 /// change how those are sent.
 pub(crate) fn is_harmless_in_batch(dispatch: &Dispatch, multi: &Multi) -> bool {
     dispatch.executes().is_none_or(|spec| {
-        matches!(spec.command, Command::Ping | Command::Echo | Command::Select)
+        matches!(spec.command, Command::Ping | Command::Echo | Command::Select | Command::Time)
             || multi.is_open() && multi::is_queued(spec)
     })
 }

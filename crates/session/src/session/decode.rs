@@ -231,6 +231,15 @@ impl Session {
         None
     }
 
+    /// Whether a command that may need the hub can stand between the writes of a batch. A message leaves once the writes
+    /// before it are answered, and nobody can tell that the later ones have not waited for it.
+    fn may_stand_in_batch(&self, spec: &CommandSpec, args: Args<'_>, host: &dyn Host) -> bool {
+        // An SPUBLISH takes another way than the messages before it, and could overtake them.
+        spec.command == Command::Publish
+            || matches!(spec.command, Command::Wait | Command::WaitAof)
+                && self.wait_of(spec, args, host).is_none()
+    }
+
     /// Dispatches a command on the general path. Returns it if the host must execute it.
     #[inline(never)]
     fn dispatch_classified(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
@@ -268,6 +277,10 @@ impl Session {
             self.connection.order.end_run();
             // The reply to a piece is consumed at once, and so could not be taken back.
             self.divided.is_some() && self.replies.unanswered() != 0 || is_behind_publisher
+        } else if !self.batch.is_empty()
+            && matches!(dispatch, Dispatch::Connection(spec) if self.may_stand_in_batch(spec, args, host))
+        {
+            is_behind_publisher
         } else {
             let is_behind_batch = !self.batch.is_empty() && !is_harmless_in_batch(&dispatch, &self.multi);
             self.replies.unanswered() != 0

@@ -113,6 +113,7 @@ impl Session {
         if let HubOp::Publish(message) = &hub_op {
             self.executing_bytes += message.held_bytes();
             self.replies.writes += 1;
+            self.batch.note_publication();
         }
         if let HubOp::Subscribe(_, names)
         | HubOp::Unsubscribe(_, names)
@@ -127,6 +128,19 @@ impl Session {
             self.awaited.begin(ticket);
         }
         self.hub_ops.queue.push_back((ticket, hub_op));
+    }
+
+    /// Answers the publications behind `ticket` that have not started with a `refusal`.
+    pub(crate) fn refuse_publications_behind(&mut self, ticket: Ticket, refusal: &[u8]) {
+        for (later, hub_op) in core::mem::take(&mut self.hub_ops.queue) {
+            match hub_op {
+                HubOp::Publish(message) if later > ticket => {
+                    self.published(&message);
+                    self.answer(later, refusal);
+                }
+                _ => self.hub_ops.queue.push_back((later, hub_op)),
+            }
+        }
     }
 
     /// Queues the publications in a script's reply. Replies arrive in any order, so they are inserted by ticket to

@@ -17,6 +17,7 @@ pub enum StepAnswer<'a> {
     /// `L`: the attempt has no such hold any more.
     Lost,
     /// `T`, reply, writes, length of the writes (4), work (8): the commands of a `Try` were executed and undone.
+    /// The answer to `RunShared` has only the reply.
     Tried {
         /// The array of their replies. A script's element may [carry messages](crate::carried).
         reply: &'a [u8],
@@ -30,9 +31,13 @@ pub enum StepAnswer<'a> {
     /// `E`: a script among the commands needs more than its slot. Nothing is kept.
     Elsewhere,
     /// `R`, bytes (8): the commands add at least these logical bytes, which is more than their hold has announced.
+    /// To `Share` it says that the commands read values of so many bytes, which the replicas will not store.
     NeedsRoom(u64),
     /// `D`: the `Try` was not executed, because the partition is applying a long write.
     Delayed,
+    /// `S`, and perhaps a slot (2): the batch must take exclusive holds, because of a key in that slot or else because of the
+    /// whole partition. Nothing is kept.
+    Unshared(Option<Slot>),
     /// `C`: the attempt is committed.
     Committed,
     /// `A`: the attempt is not committed, and never will be.
@@ -71,6 +76,8 @@ impl<'a> StepAnswer<'a> {
             Self::Elsewhere => put(b'E', &[]),
             Self::NeedsRoom(bytes) => put(b'R', &bytes.to_le_bytes()),
             Self::Delayed => put(b'D', &[]),
+            Self::Unshared(None) => put(b'S', &[]),
+            Self::Unshared(Some(slot)) => put(b'S', &slot.0.to_le_bytes()),
             Self::Committed => put(b'C', &[]),
             Self::Aborted => put(b'A', &[]),
             Self::Unknown => put(b'U', &[]),
@@ -107,6 +114,7 @@ impl<'a> StepAnswer<'a> {
             b'E' => Self::Elsewhere,
             b'R' => Self::NeedsRoom(r.u64().ok()?),
             b'D' => Self::Delayed,
+            b'S' => Self::Unshared(r.u16().ok().map(Slot)),
             b'C' => Self::Committed,
             b'A' => Self::Aborted,
             b'U' => Self::Unknown,

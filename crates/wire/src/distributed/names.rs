@@ -64,6 +64,12 @@ impl HoldName {
         Self::of_slot(self.slot())
     }
 
+    /// Whether the two names may stand for a common key.
+    #[inline]
+    pub fn conflicts_with(self, other: Self) -> bool {
+        self == other || self.slot() == other.slot() && !(self.is_key() && other.is_key())
+    }
+
     /// Encodes the name.
     #[inline]
     pub fn to_bytes(self) -> [u8; Self::BYTES] {

@@ -46,6 +46,15 @@ pub enum UnitKind {
         attempt: AttemptId,
         /// In the home, the other partitions that record a part; `None` elsewhere.
         others: Option<Vec<PartitionId>>,
+        /// The home, if the attempt has shared its holds.
+        home: Option<PartitionId>,
+    },
+    /// A waiting write or an expiry has changed keys that batches share, so it has a place among those batches.
+    Shared {
+        /// The batch from whose grant on nothing else could change those keys.
+        holder: AttemptId,
+        /// The home of the batches.
+        home: PartitionId,
     },
 }
 
@@ -101,10 +110,16 @@ impl UnitKind {
             Self::Plain => return out.push(0),
             Self::Granted(attempt) => (1, attempt),
             Self::Expired(attempt) => (2, attempt),
-            Self::Part { attempt, others } => (3 + u8::from(others.is_some()), attempt),
+            Self::Part { attempt, others, home } => {
+                (3 + u8::from(others.is_some()) + 2 * u8::from(home.is_some()), attempt)
+            }
+            Self::Shared { holder, .. } => (7, holder),
         };
         out.push(number);
         attempt.encode(out);
+        if let Self::Part { home: Some(home), .. } | Self::Shared { home, .. } = self {
+            out.extend_from_slice(&home.0.to_le_bytes());
+        }
         if let Self::Part { others: Some(others), .. } = self {
             out.extend_from_slice(&(others.len() as u16).to_le_bytes());
             out.extend(others.iter().flat_map(|partition| partition.0.to_le_bytes()));
@@ -116,12 +131,13 @@ impl UnitKind {
             0 => Self::Plain,
             1 => Self::Granted(AttemptId::decode(r)?),
             2 => Self::Expired(AttemptId::decode(r)?),
-            3 => Self::Part { attempt: AttemptId::decode(r)?, others: None },
-            4 => {
+            number @ 3..=6 => {
                 let attempt = AttemptId::decode(r)?;
-                let others = (0..r.u16()?).map(|_| r.u16().map(PartitionId)).collect::<Result<_, _>>()?;
-                Self::Part { attempt, others: Some(others) }
+                let home = (number > 4).then(|| r.u16().map(PartitionId)).transpose()?;
+                let others = || (0..r.u16()?).map(|_| r.u16().map(PartitionId)).collect();
+                Self::Part { attempt, others: (number % 2 == 0).then(others).transpose()?, home }
             }
+            7 => Self::Shared { holder: AttemptId::decode(r)?, home: PartitionId(r.u16()?) },
             _ => return Err(r.malformed()),
         })
     }

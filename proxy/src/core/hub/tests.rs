@@ -66,7 +66,8 @@ impl Bench {
         let clients = Clients::new(1, Default::default());
         let mut proxy = Proxy::new(1, 2 * SECOND_US, clients.worker(0));
         proxy.update_map(ClusterMap {
-            feature_level: level::NEWEST,
+            // The nodes of these tests know only exclusive holds.
+            feature_level: level::SHARED_HOLDS - 1,
             settings: [].into(),
             ..testing::map(3, 16)
         });

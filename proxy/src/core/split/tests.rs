@@ -34,7 +34,7 @@ impl Bench {
     fn new() -> Self {
         let (clients, map) = (
             Clients::new(1, Default::default()),
-            ClusterMap { feature_level: level::NEWEST, settings: [].into(), ..testing::map(3, 16) },
+            ClusterMap { feature_level: level::SHARED_HOLDS - 1, settings: [].into(), ..testing::map(3, 16) },
         );
         let mut proxy = Proxy::new(1, 5_000_000, clients.worker(0));
         assert!(proxy.update_map(map.clone()) && proxy.link_up(LINK, 1, 0));

@@ -28,6 +28,7 @@ impl Attempt {
             self.executing_since_us = Some(environment.now_us);
         }
         (self.phase, self.answered_us, self.replies_bytes) = (Phase::Executing, environment.now_us, 0);
+        self.round_us = environment.now_us;
         match self.execution.as_mut()?.resume(answers) {
             Progress::Waiting(request) => self.send_request(request, plan, out),
             Progress::Ended(Ok(outcome)) => return self.commit(outcome, environment, plan, out),

@@ -27,6 +27,10 @@ impl AttemptMoment {
         self.first_expiry_ms = self.first_expiry_ms.into_iter().chain(split_first_expiry(answer).0).min();
     }
 
+    pub(super) fn at_ms(&self) -> u64 {
+        self.at_ms.unwrap_or(0)
+    }
+
     /// Adds the moment to the options of a `Try`.
     pub(super) fn sequence_number(&self, options: TryOptions) -> TryOptions {
         with_moment(options, self.at_ms)

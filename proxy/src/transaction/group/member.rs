@@ -1,12 +1,14 @@
 //! One client's transaction as a member of a commit group: with whom it may run, and its share of the command and the reply.
 
 use crate::transaction::plan::key_slots;
+use crate::transaction::sharing::needs_no_try;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::Slot;
 use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands, Slots, Ticket};
 use ringfort_wire::carried::reports::Publishes;
 use ringfort_wire::transaction::put_command;
 use ringfort_wire::{carried, monitored};
+use std::sync::Arc;
 
 /// Most commands of a group. A transaction with more runs alone.
 pub(super) const COMMANDS_MAX: usize = 4096;
@@ -28,6 +30,12 @@ pub(super) struct Member {
     pub(super) client: u64,
     pub(super) ticket: Ticket,
     pub(super) kind: Kind,
+    /// Whether the transaction shares its holds. Either all members of a group do, or none.
+    pub(super) is_shared: bool,
+    /// How often it has returned to the queue from a group that has dissolved.
+    pub(super) returns: u8,
+    /// How often it may have been the cause. It then joins only members for which that number is the same.
+    pub(super) delays: u8,
     pub(super) protocol: Protocol,
     /// The slots of the declared keys, in any order, and some repeatedly.
     pub(super) slots: Vec<Slot>,
@@ -41,8 +49,8 @@ pub(super) struct Member {
     pub(super) is_batch: bool,
     /// What the session of an EXEC publishes afterwards, if that needs sequence numbers.
     pub(super) publishes: Option<Publishes>,
-    /// `None` once the transaction has begun by itself.
-    command: Option<OwnedCommand>,
+    /// `None` once the transaction has begun, if it can join no group.
+    command: Option<Arc<OwnedCommand>>,
 }
 
 impl Member {
@@ -52,6 +60,9 @@ impl Member {
             client,
             ticket: command.ticket,
             kind: Kind::Batch,
+            is_shared: true,
+            returns: 0,
+            delays: 0,
             protocol: command.protocol,
             slots: Vec::new(),
             awaited: None,
@@ -78,7 +89,9 @@ impl Member {
         if !may_join || has_watched_keys || !fits {
             member.kind = Kind::Alone;
         }
-        Self { command: Some(owned), ..member }
+        // Messages need sequence numbers, which are read under exclusive holds.
+        member.is_shared &= member.kind == Kind::Batch && member.publishes.is_none();
+        Self { command: Some(Arc::new(owned)), ..member }
     }
 
     fn add(&mut self, command: &ClientCommand<'_>) {
@@ -88,6 +101,7 @@ impl Member {
             _ => self.slots.extend(key_slots(command)),
         }
         self.commands += 1;
+        self.is_shared &= needs_no_try(spec.command);
         self.kind = self.kind.max(match spec.command {
             // The scripts of an EXEC are faster in their partitions, and MONITOR's room for commands is not to be shared.
             name if name.is_script() && (self.is_exec || command.is_monitored()) => Kind::Alone,
@@ -100,6 +114,11 @@ impl Member {
             _ if command.slots != Slots::Many || spec.can_split(args.len(), |i| args.get(i)) => Kind::Batch,
             _ => Kind::Interactive,
         });
+    }
+
+    /// The slots in which the transaction takes turns with others.
+    pub(super) fn exclusive_slots(&self) -> &[Slot] {
+        if self.is_shared { &[] } else { &self.slots }
     }
 
     /// Takes this member's reply from the front of the elements of its group's reply.
@@ -124,9 +143,9 @@ impl Member {
 }
 
 /// The command that executes all members: an only member's own, or else an EXEC under the first one's ticket.
-pub(super) fn join(members: &mut [Member]) -> Option<OwnedCommand> {
+pub(super) fn join(members: &mut [Member]) -> Option<Arc<OwnedCommand>> {
     if let [only] = members {
-        return only.command.take();
+        return if only.kind == Kind::Alone { only.command.take() } else { only.command.clone() };
     }
     let mut commands = Vec::with_capacity(members.iter().map(|member| member.bytes + 4).sum());
     for member in &*members {
@@ -136,5 +155,5 @@ pub(super) fn join(members: &mut [Member]) -> Option<OwnedCommand> {
             false => put_command(&mut commands, |out| command.encode(out)),
         }
     }
-    OwnedCommand::batch(&members.first()?.command.as_ref()?.command(), &commands)
+    OwnedCommand::batch(&members.first()?.command.as_ref()?.command(), &commands).map(Arc::new)
 }

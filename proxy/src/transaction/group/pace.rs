@@ -42,7 +42,9 @@ impl Coordinator {
         let newest = self.attempts.values().rev().map(|entry| &**entry);
         let recent =
             newest.take_while(|(_, attempt)| self.environment.now_us < attempt.started_us() + RECENT_US);
-        let batches = recent.filter(|(transaction, _)| transaction.plan.interactive_command().is_none());
+        let batches = recent.filter(|(transaction, _)| {
+            transaction.plan.interactive_command().is_none() && !transaction.is_answered
+        });
         batches.map(|(transaction, _)| transaction.plan.parts.len()).sum::<usize>() >= partitions
     }
 }

@@ -5,7 +5,7 @@
 //! loses nothing, and groups grow with the load.
 //!
 //! Waiting for a slot only saves work, because the partitions order all attempts anyway. So nobody waits here for a slow
-//! group, or for the slots of a transaction that runs alone.
+//! group, or for the slots of a transaction that runs alone. Shared holds take no turns, so their slots do not count at all.
 //!
 //! # Invariants
 //! - A client has at most one transaction here, because its session starts no further step meanwhile.
@@ -23,6 +23,9 @@ pub(in crate::transaction) const MEMBERS_MAX: usize = 128;
 /// The sum of the partitions of the running groups from which no further one starts. That turns a burst into a few large
 /// groups. Transactions that run alone have as many again.
 pub(in crate::transaction) const PARTS_MAX: usize = 1024;
+
+/// How often a transaction can join another group after its own has dissolved. Alone, its failed attempts count towards a refusal.
+const RETURNS_MAX: u8 = 8;
 
 /// [`MEMBERS_MAX`] and [`PARTS_MAX`], or less if the worker's lanes and links hold less.
 #[derive(Debug, Clone, Copy)]
@@ -59,6 +62,7 @@ impl Group {
         self.members.first().is_none_or(|first| {
             first.kind != Kind::Alone
                 && (first.kind, first.protocol) == (member.kind, member.protocol)
+                && (first.is_shared, first.delays) == (member.is_shared, member.delays)
                 && self.members.len() < bounds.members
                 && self.commands + member.commands <= COMMANDS_MAX
                 && self.bytes + member.bytes <= BYTES_MAX
@@ -93,7 +97,7 @@ impl InUse {
             self.lone_parts += group.parts;
         } else {
             self.parts += group.parts;
-            group.members.iter().for_each(|member| self.slots.insert(&member.slots));
+            group.members.iter().for_each(|member| self.slots.insert(member.exclusive_slots()));
         }
     }
 
@@ -103,7 +107,7 @@ impl InUse {
             self.lone_parts -= parts;
         } else if parts != 0 {
             self.parts -= parts;
-            group.members.iter().for_each(|member| self.slots.remove(&member.slots));
+            group.members.iter().for_each(|member| self.slots.remove(member.exclusive_slots()));
         }
     }
 }
@@ -167,7 +171,7 @@ impl Queue {
                 if needs_suspect(&member) {
                     started.push(self.run(Group::of(member), now_us));
                 } else if member.kind != Kind::Alone {
-                    let awaited = taken.first_of(&member.slots);
+                    let awaited = taken.first_of(member.exclusive_slots());
                     if awaited.is_none()
                         && self.in_use.parts < self.bounds.parts
                         && group.admits(&member, self.bounds)
@@ -177,7 +181,7 @@ impl Queue {
                     }
                     // Later transactions must not keep taking the slots of one that stays behind.
                     member.awaited = member.awaited.or(awaited);
-                    taken.insert(&member.slots);
+                    taken.insert(member.exclusive_slots());
                     self.waiting.push_back(member);
                 } else if self.in_use.lone_parts < self.bounds.parts {
                     let mut lone = Group::of(member);
@@ -219,9 +223,9 @@ impl Queue {
     }
 
     /// Stops waiting for the groups that had started by `started_us`.
-    pub(super) fn pass(&mut self, started_us: u64) {
+    pub(super) fn pass(&mut self, started_us: Option<u64>) {
         for group in
-            self.running.values_mut().filter(|group| group.parts != 0 && group.started_us <= started_us)
+            self.running.values_mut().filter(|group| group.parts != 0 && Some(group.started_us) <= started_us)
         {
             self.in_use.remove(group);
             self.has_changed = true;
@@ -233,6 +237,27 @@ impl Queue {
         if let Some(group) = self.running.get_mut(&first) {
             self.in_use.remove(group);
             group.members.iter_mut().for_each(|member| member.kind = Kind::Alone);
+        }
+        self.end(first, 0);
+    }
+
+    /// Whether the only member of a running group could [return](Self::regroup) to join others.
+    pub(in crate::transaction) fn may_regroup(&self, first: u64) -> bool {
+        self.running
+            .get(&first)
+            .is_some_and(|group| !group.is_alone() && group.members[0].returns < RETURNS_MAX)
+    }
+
+    /// Ends a group that has changed nothing and has met no limit. Its members form new groups.
+    ///
+    /// If they all ran alone, they would take turns on a common key, and the groups behind them would become slow too.
+    pub(in crate::transaction) fn regroup(&mut self, first: u64) {
+        if let Some(group) = self.running.get_mut(&first) {
+            self.in_use.remove(group);
+            for member in &mut group.members {
+                member.returns += 1;
+                member.kind = if member.returns > RETURNS_MAX { Kind::Alone } else { member.kind };
+            }
         }
         self.end(first, 0);
     }

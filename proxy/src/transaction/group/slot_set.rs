@@ -3,7 +3,7 @@
 use ringfort_ring::{SLOTS, Slot};
 
 #[derive(Debug, Clone)]
-pub(super) struct SlotSet([u64; SLOTS as usize / 64]);
+pub(in crate::transaction) struct SlotSet([u64; SLOTS as usize / 64]);
 
 impl Default for SlotSet {
     fn default() -> Self {
@@ -12,16 +12,16 @@ impl Default for SlotSet {
 }
 
 impl SlotSet {
-    pub(super) fn insert(&mut self, slots: &[Slot]) {
+    pub(in crate::transaction) fn insert(&mut self, slots: &[Slot]) {
         slots.iter().for_each(|Slot(slot)| self.0[usize::from(slot / 64)] |= 1 << (slot % 64));
     }
 
-    pub(super) fn remove(&mut self, slots: &[Slot]) {
+    pub(in crate::transaction) fn remove(&mut self, slots: &[Slot]) {
         slots.iter().for_each(|Slot(slot)| self.0[usize::from(slot / 64)] &= !(1 << (slot % 64)));
     }
 
     /// The first of `slots` that is in the set.
-    pub(super) fn first_of(&self, slots: &[Slot]) -> Option<Slot> {
+    pub(in crate::transaction) fn first_of(&self, slots: &[Slot]) -> Option<Slot> {
         slots.iter().copied().find(|Slot(slot)| self.0[usize::from(slot / 64)] & 1 << (slot % 64) != 0)
     }
 }

@@ -11,7 +11,7 @@ const AT_LIMIT: StepAnswer<'static> = StepAnswer::Error(b"-EXECABORT limit\r\n")
 
 impl Bench {
     /// Submits the transaction that a session makes of a client's commands.
-    fn submit(&mut self, client: u64, commands: &str) {
+    pub(super) fn submit(&mut self, client: u64, commands: &str) {
         let clients = Clients::new(1, Default::default());
         let mut session =
             Session::new(Mode::Proxy, clients.accept(1).unwrap(), &Address::default(), clients.worker(0));
@@ -26,11 +26,17 @@ impl Bench {
                 continue;
             }
             assert!(command.is_distributed(&self.host), "{} overtakes a transaction", command.spec.name);
-            self.coordinator.submit(client, OwnedCommand::copy(&command), true, self.host.map().unwrap());
+            self.coordinator.submit(
+                client,
+                OwnedCommand::copy(&command),
+                true,
+                self.host.map().unwrap(),
+                self.now_us,
+            );
         }
     }
 
-    fn start_groups(&mut self) -> String {
+    pub(super) fn start_groups(&mut self) -> String {
         self.coordinator.start_groups(self.now_us);
         self.output()
     }
@@ -109,6 +115,40 @@ fn a_slot_or_partition_that_one_member_cannot_get_holds_up_no_other() {
         assert!(bench.wait(if is_unreachable { UNREACHABLE_US } else { SLOW_US }).contains(RELEASES));
         assert!(bench.start_groups().ends_with(HOLDS));
     }
+}
+
+#[test]
+fn a_slow_group_stays_together_if_all_its_members_wait() {
+    let mut bench = Bench::new();
+    (1..=3).for_each(|client| bench.submit(client, PAIR));
+    bench.start_groups();
+    bench.answer(Hold, 1, GRANTED);
+    assert!(!bench.wait(SLOW_US).contains("Release"));
+    assert_eq!(bench.answer(Hold, 2, GRANTED), "Try 1, Try 2");
+}
+
+#[test]
+fn the_members_of_a_group_meet_again_when_their_partition_is_back() {
+    let mut bench = Bench::new();
+    (1..=3).for_each(|client| bench.submit(client, PAIR));
+    bench.start_groups();
+    bench.unreachable.push(2);
+    assert_eq!(bench.wait(UNREACHABLE_US), RELEASES);
+    assert_eq!(bench.start_groups(), "KeepAlive 2");
+    assert_eq!(bench.answer(Command::KeepAlive, 2, Done), "");
+    assert_eq!(bench.start_groups(), HOLDS);
+}
+
+#[test]
+fn slow_commits_end_no_attempt() {
+    let mut bench = Bench::new();
+    bench.submit(1, PAIR);
+    bench.submit(2, "MULTI;INCR @2a;INCR @3a;EXEC");
+    bench.start_groups();
+    bench.now_us = 400_000;
+    bench.answer_all(Hold, &[2, 3], GRANTED);
+    assert!(!bench.wait(400_000).contains("Release"));
+    assert_eq!(bench.answer(Hold, 1, GRANTED), "Try 1, Try 2, Try 3");
 }
 
 #[test]

@@ -112,6 +112,7 @@ fn a_hold_with_an_unknown_outcome_is_released_and_asked_for_again() {
 fn no_hold_is_kept_above_one_that_is_stuck_in_its_lane() {
     let mut bench = Bench::new();
     bench.begin(PAIR);
+    bench.are_lanes_backed_up = true;
     bench.now_us += 90_000;
     bench.answer(Hold, 2, GRANTED);
     assert_eq!(bench.wait(90_000), "KeepAlive 1, KeepAlive 2");

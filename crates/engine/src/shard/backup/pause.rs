@@ -28,8 +28,9 @@ impl CommitPause {
     #[cold]
     pub(in crate::shard) fn keep(&mut self, step: &Submission<'_>) -> bool {
         let bytes = self.step_bytes + step.body.len();
-        let is_kept =
-            step_of(step.body) == Some(Command::Commit) && step.session == 0 && bytes <= STEP_BYTES_MAX;
+        let is_kept = matches!(step_of(step.body), Some(Command::Commit | Command::Order))
+            && step.session == 0
+            && bytes <= STEP_BYTES_MAX;
         if is_kept {
             self.steps.push((step.origin, step.body.to_vec()));
             self.step_bytes = bytes;

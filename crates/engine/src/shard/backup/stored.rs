@@ -21,10 +21,10 @@ use super::ReplayError;
 use super::replay::apply;
 use crate::shard::machine::awaited::AwaitStep;
 use crate::shard::machine::{PartitionMachine, Turns};
-use history::{History, Source, steps_of, writes_in};
+use history::{History, Sharing, Source, steps_of, writes_in};
 use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId};
-use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, Writes};
+use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, OrderedBatch, Step, Writes};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 
 /// The partitions of a stopped node that can be read.
@@ -117,8 +117,14 @@ impl<'a> StoredPartitions<'a> {
         }
         // Ending an attempt also executes the committed writes that wait for its slots.
         let attempts: OrderedSet<_> = machine.queues().attempts().map(|(id, _)| id).collect();
+        let sharing = |id: &AttemptId| self.history.attempts.get(id).and_then(|attempt| attempt.sharing);
+        let mut attempts: Vec<_> = attempts.into_iter().collect();
+        attempts.sort_by_key(sharing);
         for id in attempts {
             let step = match cut.completed.contains(&(id, partition)) {
+                true if let Some(Sharing { moment_ms, .. }) = sharing(&id) => {
+                    Step::RunShared { batches: vec![OrderedBatch { id, moment_ms }] }.encode()
+                }
                 true => Step::Run { id, writes: Writes::new(&self.writes(id, partition)?) }.encode(),
                 // The waiting writes came after this attempt, which may be the very flush that is left out.
                 false if replica.stop.is_some() => continue,
@@ -147,7 +153,7 @@ impl<'a> StoredPartitions<'a> {
                     Ok(())
                 })?
             }
-            None => {}
+            Some(Source::Hold) | None => {}
         }
         found.ok_or(ReplayError::NoWrites(id))
     }

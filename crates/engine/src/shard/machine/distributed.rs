@@ -4,13 +4,16 @@
 //! and [`waiting`] lets other commands wait for a held slot or a [reserved] key. `Try` is not logged, and is in `transaction/dry_run.rs`.
 //! What it keeps between two steps is in [`overlays`].
 //!
+//! The steps of shared holds are in [`batches`].
+//!
 //! An attempt may have several granted holds in one partition, each with its own conditions. Its `Run` frees them all.
 //!
 //! # Invariants
-//! - While a hold is granted, only its own `Run` changes what its keys and slots contain at the time of the grant.
+//! - While an exclusive hold is granted, only its own `Run` changes what its keys and slots contain at the time of the grant.
 //! - The home commits an attempt only while that attempt has a granted hold there. Once the home has answered "aborted",
 //!   it never grants that attempt a hold again.
 
+mod batches;
 mod claim;
 mod conditions;
 mod decisions;
@@ -44,9 +47,9 @@ use super::out_of_memory::EXEC_OUT_OF_MEMORY;
 use super::{MALFORMED, OpContext, Outcome, PartitionMachine};
 use queues::{FIRST_HOLD, Hold, Member, Operation, Priority};
 use ringfort_resp::{Protocol, ReplyWriter};
-use ringfort_ring::Slot;
+use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::distributed::{
-    ALL_HOLDS, AttemptId, Decision, HELD_KEYS_MAX, HoldName, Step, StepAnswer, UNSHARDED_SLOT, Writes,
+    ALL_HOLDS, AttemptId, Decision, HELD_KEYS_MAX, HoldName, Orders, Step, StepAnswer, UNSHARDED_SLOT, Writes,
 };
 use ringfort_wire::entry::Op;
 use ringfort_wire::request::CommandBody;
@@ -76,9 +79,13 @@ impl PartitionMachine {
                     return Outcome::Replied;
                 } else {
                     let is_import = CommandBody::decode(op.body).is_ok_and(|body| body.is_import());
-                    let hold = Hold { attempt: id, number, home, growth, is_import, grant: None };
+                    let hold =
+                        Hold { attempt: id, number, home, growth, is_import, grant: None, batch: None };
                     return self.hold(op, op_context, hold, names, may_wait, reply);
                 }
+            }
+            Ok(step @ (Step::Share { .. } | Step::Order { .. } | Step::RunShared { .. })) => {
+                return self.apply_shared_step(op, op_context, step, reply);
             }
             Ok(Step::Commit { id, index, writes, decision }) => match self.commit(id, index, decision) {
                 // The home knows the decision first, so its own writes need no further entry.
@@ -217,7 +224,7 @@ impl PartitionMachine {
         let answer = if decision.is_some() { StepAnswer::Committed } else { StepAnswer::Done };
         if let Some(granted) = Grants::of(self.queues.grants_of(id)) {
             self.run_index = self.index;
-            self.record_part(id, decision);
+            self.record_part(id, decision, None);
             let claimed: u64 = self.queues.grants_of(id).map(|grant| grant.claim.growth).sum();
             let bytes = self.store.logical_bytes() + claimed;
             // The slots' waiting writes and holds go on only after this operation, even if it takes several turns.
@@ -279,6 +286,21 @@ impl PartitionMachine {
     /// The committed attempts that this partition keeps as their home, each with the writes of its other partitions.
     pub(crate) fn decisions(&self) -> impl Iterator<Item = (AttemptId, Decision<'_>)> {
         self.decisions.iter()
+    }
+
+    /// The batches with shared holds that this partition keeps as their home, in their order.
+    pub(crate) fn orders(&self) -> Orders<'_> {
+        self.decisions.orders()
+    }
+
+    /// The step that runs a committed attempt with these `writes` in another partition.
+    pub(crate) fn run_step<'a>(&self, id: AttemptId, to: PartitionId, writes: Writes<'a>) -> Step<'a> {
+        self.decisions.orders_through(id).map_or(Step::Run { id, writes }, |orders| orders.run_step(id, to))
+    }
+
+    /// The batches of other homes whose replies this partition keeps.
+    pub(crate) fn replied_batches(&self) -> impl Iterator<Item = AttemptId> {
+        self.decisions.only_replied()
     }
 
     /// An index above which no entry has run the writes of a transaction.

@@ -111,7 +111,7 @@ impl PartitionMachine {
             self.encode_import_places(out);
             self.store.lock_tokens().encode(out);
             self.queues.encode(out, &mut pieces);
-            self.decisions.encode(out, &mut pieces);
+            self.decisions.encode(self.rules, out, &mut pieces);
             let bodies_len = pieces.iter().map(Bytes::len).sum::<usize>() as u32;
             pieces.insert(0, Bytes::copy_from_slice(&bodies_len.to_le_bytes()));
         }
@@ -173,7 +173,7 @@ impl PartitionMachine {
             let tokens = LockTokens::decode(&r.array::<{ LockTokens::BYTES }>()?);
             self.store.set_lock_tokens(tokens.ok_or_else(|| r.malformed())?);
             (self.queues, self.decisions) =
-                (Queues::decode(&mut r, bodies, self.index)?, Decisions::decode(&mut r, bodies)?);
+                (Queues::decode(&mut r, bodies, self.index)?, Decisions::decode(&mut r, self.rules, bodies)?);
         }
         if self.rules.has_splits() {
             self.split = SplitState::decode(&mut r, self.rules)?;

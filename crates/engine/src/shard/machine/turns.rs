@@ -10,6 +10,7 @@ use super::{PartitionMachine, may_run_script};
 use crate::shard::backpressure::may_return_data;
 use crate::shard::skip;
 use ringfort_store::{KeyLocation, Store, Task};
+use ringfort_wire::distributed::AttemptId;
 use ringfort_wire::entry::{Entry, OpKind};
 use ringfort_wire::frame::WireError;
 use ringfort_wire::request::Status;
@@ -61,6 +62,8 @@ pub(super) enum Runner {
     Op { session: u64, seq: u64 },
     /// A write for which the previous operation has freed the way.
     Waiting(Box<WaitingWrite>),
+    /// A batch that the previous operation has named, with the place of its hold.
+    Batch(AttemptId, OpId),
 }
 
 /// Receives the outcomes of an entry's operations.
@@ -179,6 +182,7 @@ impl PartitionMachine {
         let position = position.saturating_sub(1);
         match runner {
             Runner::Waiting(write) => write.reach(),
+            Runner::Batch(_, place) => skip::reach_in(place.index, place.position.into()),
             Runner::Op { .. } => {
                 // Any slice may be the last one and produce the reply, so a started write waits for the link too.
                 turns.waits_for_link = Some(position).filter(|running| turns.congested.contains(running));
@@ -202,6 +206,7 @@ impl PartitionMachine {
                 self.sessions.keep(session, seq, kept, self.rules);
             }
             Some((_, Runner::Waiting(write))) => self.finish_waiting(*write, &reply, turns, answers),
+            Some((_, Runner::Batch(id, _))) => self.finish_batch(id, reply),
             None => {}
         }
         Ok(true)

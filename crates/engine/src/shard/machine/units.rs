@@ -10,8 +10,9 @@
 
 use super::{PartitionMachine, Turns};
 use crate::shard::recording::{Recording, RecordingAccount};
+use ringfort_ring::PartitionId;
 use ringfort_store::{EffectLog, Name};
-use ringfort_wire::distributed::{AttemptId, Decision};
+use ringfort_wire::distributed::{AttemptId, Decision, HoldName};
 use ringfort_wire::feed::{RecordedEntry, UnitKind};
 use std::sync::Arc;
 
@@ -165,21 +166,37 @@ impl PartitionMachine {
         self.set_unit_kind(&UnitKind::Granted(attempt));
     }
 
-    /// Makes the current operation the part of an attempt. Only its home has the `decision`.
-    pub(super) fn record_part(&mut self, attempt: AttemptId, decision: Option<Decision<'_>>) {
+    /// Makes the current operation the part of an attempt. Only its home has the `decision`, and only shared holds name their
+    /// `home`.
+    pub(super) fn record_part(
+        &mut self,
+        attempt: AttemptId,
+        decision: Option<Decision<'_>>,
+        home: Option<PartitionId>,
+    ) {
         if self.recorder.is_some() {
             let others = decision.map(|decision| decision.map(|(partition, _)| partition).collect());
-            self.set_unit_kind(&UnitKind::Part { attempt, others });
+            self.set_unit_kind(&UnitKind::Part { attempt, others, home });
         }
     }
 
     /// Ties the current operation, an expiry, to the attempt that holds its key. A feed may send that attempt's part early,
     /// and must then send the expiry first.
     pub(super) fn record_expiry(&mut self, name: Name<'_>) {
+        if self.recorder.is_some() {
+            match self.holder_of(name) {
+                Some(attempt) => self.set_unit_kind(&UnitKind::Expired(attempt)),
+                None => self.record_among_batches(self.hold_name(name)),
+            }
+        }
+    }
+
+    /// Ties the current operation, which changes `name`, to the batches that share it, for the same reason.
+    pub(super) fn record_among_batches(&mut self, name: HoldName) {
         if self.recorder.is_some()
-            && let Some(attempt) = self.holder_of(name)
+            && let Some((holder, home)) = self.queues.first_sharer(name)
         {
-            self.set_unit_kind(&UnitKind::Expired(attempt));
+            self.set_unit_kind(&UnitKind::Shared { holder, home });
         }
     }
 
@@ -194,6 +211,6 @@ impl PartitionMachine {
         kind.encode(&mut log.bytes);
         log.bytes.extend_from_slice(&[0; 4]);
         recorder.effects_start = log.bytes.len();
-        recorder.is_unit_needed = !matches!(kind, UnitKind::Expired(_));
+        recorder.is_unit_needed = !matches!(kind, UnitKind::Expired(_) | UnitKind::Shared { .. });
     }
 }

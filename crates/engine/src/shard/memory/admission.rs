@@ -413,7 +413,9 @@ fn is_later_hold(settings: &Settings, batch: &Batch, excess: u64) -> bool {
         && first.is_some_and(|op| {
             matches!(
                 Step::decode(op.body),
-                Ok(Step::Hold { known_fence: u64::MAX, .. } | Step::HoldKeys { known_fence: u64::MAX, .. })
+                Ok(Step::Hold { known_fence: u64::MAX, .. }
+                    | Step::HoldKeys { known_fence: u64::MAX, .. }
+                    | Step::Share { known_fence: u64::MAX, .. })
             )
         })
 }

@@ -9,7 +9,7 @@ use crate::shard::transactions::finisher::FinisherRequest;
 use ringfort_resp::ReplyWriter;
 use ringfort_ring::PartitionId;
 use ringfort_wire::distributed::{
-    ALL_HOLDS, Decision, Step, StepAnswer, TryOptions, Write, WriteSource, Writes,
+    ALL_HOLDS, Decision, OrderedBatch, Step, StepAnswer, TryOptions, Write, WriteSource, Writes,
 };
 
 /// The request id of steps whose answers no test looks at.
@@ -122,6 +122,23 @@ fn a_read_of_a_held_slot_waits_for_the_run_on_every_path_of_the_leader() {
     assert_eq!(trio.groups[0].waiting_for_slots().count(), 1);
     trio.log(1, STEP, &run(1, &writes("SET b 1")));
     assert_eq!(trio.answers(1), ["$1\r\n1"]);
+}
+
+#[test]
+fn a_follower_waits_for_a_batch_that_may_have_been_acknowledged() {
+    let mut trio = Trio::new();
+    let (id, commands) = (attempt(1), &queued(&["SET b 1"]));
+    let (home, known_fence) = (PartitionId(8), u64::MAX);
+    let share =
+        Step::Share { id, number: 1, home, may_wait: false, known_fence, growth: 1, seed: 1, commands };
+    trio.log(1, STEP, &share.encode());
+    trio.read_as_replica(2, 1, b"f");
+    trio.read_as_replica(2, 2, b"b");
+    trio.tick(HEARTBEAT_TICKS);
+    assert_eq!([1, 2].map(|id| trio.answers(id)), [vec!["$-1"], vec![]]);
+    trio.log(1, STEP, &Step::RunShared { batches: vec![OrderedBatch { id, moment_ms: 0 }] }.encode());
+    trio.tick(HEARTBEAT_TICKS);
+    assert_eq!(trio.answers(2), ["$1\r\n1"]);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::shard::handover::Leadership;
 use crate::shard::{Context, Machine};
 use ringfort_ordered::OrderedMap;
 use ringfort_ring::PartitionId;
-use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, StepAnswer};
+use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Decision, Step, StepAnswer};
 use ringfort_wire::entry::OpKind;
 
 /// Time without a sign of life after which a finisher acts, ms. A proxy sends one four times as often.
@@ -119,7 +119,9 @@ impl Transactions {
             }
         }
         let (mut known, mut ids) = (std::mem::take(&mut finisher.decisions), Vec::new());
-        for (id, decision) in machine.decisions() {
+        // Replies are dropped like a decision that has no partitions.
+        let replied = machine.replied_batches().map(|id| (id, Decision::new(&[])));
+        for (id, decision) in machine.decisions().chain(replied) {
             let mut delivery = known.remove(&id).unwrap_or(Delivery { since_ms: now_ms, missing: None });
             if now_ms >= delivery.since_ms + SILENCE_MS {
                 let missing = delivery
@@ -129,7 +131,7 @@ impl Transactions {
                     if missing.get_mut(&to).is_some_and(|retry| retry.take_due(now_ms)) {
                         send(
                             FinisherRequest { to, id, kind: RequestKind::Run },
-                            Step::Run { id, writes }.encode(),
+                            machine.run_step(id, to, writes).encode(),
                         );
                     }
                 }
@@ -185,7 +187,7 @@ impl Transactions {
                 else {
                     return;
                 };
-                if answer == Some(StepAnswer::Done) {
+                if matches!(answer, Some(StepAnswer::Done | StepAnswer::Tried { .. })) {
                     cx.counters.finisher_deliveries += u64::from(missing.remove(&to).is_some());
                 } else {
                     missing.entry(to).and_modify(|next| *next = retry);

@@ -54,7 +54,7 @@ const GROUPS: &[&[CommandSpec]] = &[
 
 /// Internal commands, which a partition executes on behalf of a session or its leader. `lookup` does not find them, so
 /// clients cannot call them.
-pub(super) static INTERNAL: [CommandSpec; 37] = [
+pub(super) static INTERNAL: [CommandSpec; 39] = [
     row(Command::PutBack, "lpush", -4, Scope::Slot).flags(&["write"]).level(6),
     row(Command::SlotCount, "cluster|countkeysinslot", 3, Scope::Slot).flags(&["stale"]),
     row(Command::SlotKeys, "cluster|getkeysinslot", 4, Scope::Slot).flags(&["stale"]),
@@ -88,6 +88,8 @@ pub(super) static INTERNAL: [CommandSpec; 37] = [
     row(Command::KeepAlive, "exec", 1, Scope::Slot).level(7),
     row(Command::Renew, "exec", 1, Scope::Slot).flags(&["write"]).level(8),
     row(Command::Announce, "exec", 1, Scope::Slot).level(8),
+    row(Command::Order, "exec", 1, Scope::Slot).flags(&["write"]).level(11),
+    row(Command::RunShared, "exec", 1, Scope::Slot).flags(&["write"]).level(11),
     row(Command::ExpireDue, "exec", 3, Scope::Slot).flags(&["write"]).key(&[&["RW", "delete"]]).level(8),
     row(Command::Export, "exec", 2, Scope::Slot).key(&[&["RO", "access"]]).level(7),
     row(Command::Unchanged, "exists", 3, Scope::Slot).key(&[&["RO"]]).level(10),

@@ -1,6 +1,7 @@
 //! The steps in which a proxy's session hands a pipeline to its host.
 
 mod gaps;
+mod messages;
 mod model;
 mod reads;
 mod resends;
@@ -163,7 +164,7 @@ fn a_waiting_step_does_not_lift_the_limits_of_decoding() {
 #[test]
 fn commands_of_the_connection_and_of_the_hub_wait_for_the_batch() {
     for command in
-        ["HELLO 3", "CLIENT ORDER KEY", "PUBLISH c m", "BLPOP l 0", "MULTI;PUBLISH c m;EXEC", "QUIT"]
+        ["HELLO 3", "CLIENT ORDER KEY", "SPUBLISH c m", "BLPOP l 0", "MULTI;PUBLISH c m;EXEC", "QUIT"]
     {
         let client = &mut Client::new();
         assert_eq!(client.send(&format!("SET a 1;SET b 1;{command}")), "set a", "{command}");

@@ -8,6 +8,14 @@
 //! 3. Then the attempt's expiries and parts leave all queues as one [`Block`].
 //!
 //! An attempt waits only for attempts that ran before one of its grants, and so committed earlier. Hence there is no cycle.
+//!
+//! Under a shared hold, the earlier batches of its home and some waiting writes and expiries do change its keys. So a batch at
+//! a head first lets those go, wherever they are queued:
+//!
+//! 4. An earlier batch of the same home in any of its queues takes its place. That one has committed earlier too.
+//! 5. Once it is ready, each [shared unit](UnitKind::Shared) of that home ahead of its parts is sent, if the grant of the unit's
+//!    holder has left the queue. All else that the unit must follow is before that grant, or is an earlier batch or shared unit.
+//!    And a unit that the batch must follow has a holder which was granted no later than the batch itself.
 
 use std::collections::VecDeque;
 
@@ -24,6 +32,7 @@ use super::checkpoint::{Bookmark, Place};
 const UNIT_BYTES: usize = 256;
 /// Units for which an empty queue keeps its memory.
 const SPARE_UNITS: usize = 128;
+const FIRST_PLACE: Place = Place { index: 0, unit: 0 };
 
 /// The queues of all partitions of one count.
 #[derive(Debug)]
@@ -59,6 +68,10 @@ struct Queue {
     sent_index: u64,
     /// The attempts with a queued grant or expiry, whose part has not arrived.
     holds: OrderedMap<AttemptId, Hold>,
+    /// The queued parts of batches with shared holds, by their homes.
+    batches: OrderedMap<(PartitionId, Place), AttemptId>,
+    /// The queued shared units by their homes, each with the grant of its holder, unless that was sent before it arrived.
+    shared: OrderedMap<(PartitionId, Place), Option<Place>>,
     /// Set once all units before a split have arrived.
     first_child: Option<Position>,
 }
@@ -76,7 +89,10 @@ enum Kind {
     Plain,
     /// A grant or an expiry.
     Held(AttemptId),
-    Part(AttemptId),
+    /// A part, with the home if its holds were shared.
+    Part(AttemptId, Option<PartitionId>),
+    /// A shared unit, with its home.
+    Shared(PartitionId),
     Sent,
 }
 
@@ -130,8 +146,8 @@ impl Merge {
     /// Whether further units of a partition may let the merge go on.
     pub(super) fn awaits(&self, partition: PartitionId) -> bool {
         let awaits = |queue: &Queue| {
-            let Some(Queued { kind: Kind::Part(id), .. }) = queue.units.front() else { return false };
-            self.attempts.get(id).is_some_and(|attempt| {
+            let Some(Queued { kind: Kind::Part(id, home), .. }) = queue.units.front() else { return false };
+            self.attempts.get(&self.first_to_go(*id, *home)).is_some_and(|attempt| {
                 let may_have_part = attempt.others.as_ref().is_none_or(|others| others.contains(&partition));
                 may_have_part && !attempt.parts.contains_key(&partition)
             })
@@ -162,7 +178,14 @@ impl Merge {
                         queue.holds.entry(id).or_default().expiries.push(place);
                         Kind::Held(id)
                     }
-                    UnitKind::Part { attempt: id, others } => {
+                    UnitKind::Shared { holder, home } => {
+                        queue
+                            .shared
+                            .insert((home, place), queue.holds.get(&holder).and_then(|hold| hold.last_grant));
+                        Kind::Shared(home)
+                    }
+                    UnitKind::Part { attempt: id, others, home } => {
+                        queue.batches.extend(home.map(|home| ((home, place), id)));
                         let hold = queue.holds.remove(&id).unwrap_or_default();
                         self.attempts.entry(id).or_default().add(
                             partition,
@@ -170,7 +193,7 @@ impl Merge {
                             others,
                             partitions,
                         )?;
-                        Kind::Part(id)
+                        Kind::Part(id, home)
                     }
                 };
                 let effects = entries.slice_ref(unit.effects.as_bytes());
@@ -217,19 +240,51 @@ impl Merge {
             let index_max = cut.map_or(u64::MAX, |cut| cut[self.turn].index);
             let head = queue.units.front().filter(|head| head.place.index <= index_max);
             match head.map(|head| (head.kind, head.place)) {
-                Some((Kind::Part(id), _)) if self.is_ready(id) => {
-                    self.take_attempt(id, block);
+                Some((Kind::Part(id, home), _))
+                    if let id = self.first_to_go(id, home)
+                        && self.is_ready(id) =>
+                {
+                    match home.and_then(|home| self.shared_unit_before(id, home)) {
+                        Some((partition, place)) => self.take_unit(partition, place, block),
+                        None => self.take_attempt(id, block),
+                    }
                     return true;
                 }
-                Some((Kind::Part(_), _)) | None => self.rotate(),
+                Some((Kind::Part(..), _)) | None => self.rotate(),
                 Some((_, place)) => {
-                    let effects = self.queues[self.turn].take(place);
-                    block.parts.extend(effects.map(|effects| (PartitionId(self.turn as u16), effects)));
+                    self.take_unit(PartitionId(self.turn as u16), place, block);
                     return true;
                 }
             }
         }
         false
+    }
+
+    fn take_unit(&mut self, partition: PartitionId, place: Place, block: &mut Block) {
+        let effects = self.queues[usize::from(partition.0)].take(place);
+        block.parts.extend(effects.map(|effects| (partition, effects)));
+    }
+
+    /// The attempt that must go first of all, if `id` is to go. Only one with shared holds has a `home`.
+    fn first_to_go(&self, id: AttemptId, home: Option<PartitionId>) -> AttemptId {
+        let earlier = |id: &AttemptId| {
+            let home = home?;
+            self.attempts.get(id)?.parts.iter().find_map(|(partition, (_, place))| {
+                let batches = &self.queues[usize::from(partition.0)].batches;
+                batches.range((home, FIRST_PLACE)..(home, *place)).next().map(|(_, earlier)| *earlier)
+            })
+        };
+        // Only malformed units could form a cycle.
+        std::iter::successors(Some(id), earlier).take(self.attempts.len()).last().unwrap_or(id)
+    }
+
+    /// A shared unit that must go before the batch `id`, or may as well.
+    fn shared_unit_before(&self, id: AttemptId, home: PartitionId) -> Option<(PartitionId, Place)> {
+        self.attempts.get(&id)?.parts.iter().find_map(|(partition, (_, part))| {
+            let queue = &self.queues[usize::from(partition.0)];
+            let mut ahead = queue.shared.range((home, FIRST_PLACE)..(home, *part));
+            ahead.find(|(_, grant)| **grant < Some(queue.next())).map(|((_, place), _)| (*partition, *place))
+        })
     }
 
     fn is_ready(&self, id: AttemptId) -> bool {
@@ -296,6 +351,8 @@ impl Queue {
             sent_index: ahead.last().map_or(in_order, |place| place.index),
             ahead,
             holds: OrderedMap::new(),
+            batches: OrderedMap::new(),
+            shared: OrderedMap::new(),
             first_child: None,
         }
     }
@@ -324,10 +381,11 @@ impl Queue {
         let effects = unit.effects.clone();
         // An attempt that is aborted records nothing, so its last queued unit must end its entry.
         let is_last = |hold: &Hold| hold.last_grant.max(hold.expiries.last().copied()) == Some(place);
-        if let Kind::Held(id) = std::mem::replace(&mut unit.kind, Kind::Sent)
-            && self.holds.get(&id).is_some_and(is_last)
-        {
-            self.holds.remove(&id);
+        match std::mem::replace(&mut unit.kind, Kind::Sent) {
+            Kind::Held(id) if self.holds.get(&id).is_some_and(is_last) => _ = self.holds.remove(&id),
+            Kind::Part(_, Some(home)) => _ = self.batches.remove(&(home, place)),
+            Kind::Shared(home) => _ = self.shared.remove(&(home, place)),
+            _ => {}
         }
         self.sent_index = self.sent_index.max(place.index);
         if is_head {

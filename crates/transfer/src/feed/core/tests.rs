@@ -41,7 +41,7 @@ fn position(partition: u16, index: u64) -> Position {
 
 fn part(attempt: u64, others: Option<Vec<u16>>) -> UnitKind {
     let others = others.map(|others| others.into_iter().map(PartitionId).collect());
-    UnitKind::Part { attempt: AttemptId::new(1, attempt), others }
+    UnitKind::Part { attempt: AttemptId::new(1, attempt), others, home: None }
 }
 
 /// Encodes a unit. `lines` are effects such as `0 set k v`, with their database, divided by commas.

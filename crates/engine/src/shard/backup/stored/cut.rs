@@ -168,6 +168,8 @@ fn may_be_in_a_snapshot(attempt: &Attempt, history: &History, order: &LogOrder, 
 fn can_run(attempt: &Attempt, part: &Part, holds: Holds) -> bool {
     match part.writes.as_ref().and_then(|writes| writes.last_hold) {
         None => false,
+        // The batches before this one in its home's order may be left out, or unknown.
+        Some(_) if attempt.sharing.is_some() && part.partition == attempt.home => false,
         Some(_) if part.run.is_some() => true,
         // An attempt that finds a partition busy releases its holds above, and asks that partition and those above again
         // with the next number. So a hold with a lower number than one below it was released, and its keys may have changed.

@@ -7,9 +7,9 @@ use super::StoredReplica;
 use crate::shard::backup::ReplayError;
 use crate::shard::backup::replay::{RECLAIM_STEPS, apply};
 use crate::shard::machine::{PartitionMachine, Turns};
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::PartitionId;
-use ringfort_wire::distributed::{AttemptId, Step, StepAnswer, Writes, step_of};
+use ringfort_wire::distributed::{AttemptId, OrderedBatch, Step, StepAnswer, Writes, step_of};
 use ringfort_wire::entry::{Entry, OpKind};
 use ringfort_wire::request::Status;
 
@@ -18,6 +18,8 @@ use ringfort_wire::request::Status;
 pub(super) struct History {
     pub(super) logs: OrderedMap<PartitionId, LogSummary>,
     pub(super) attempts: OrderedMap<AttemptId, Attempt>,
+    /// The number of batches whose place is known.
+    ordered: u64,
 }
 
 /// The range of one partition's log. Times are log times.
@@ -47,6 +49,16 @@ pub(super) struct Attempt {
     pub(super) home: PartitionId,
     /// The partitions that are known to take part, ascending. The home is among them.
     pub(super) parts: Vec<Part>,
+    /// `Some` if the holds are shared.
+    pub(super) sharing: Option<Sharing>,
+}
+
+/// What is known of a batch with shared holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Sharing {
+    /// Ascends with the order of the home's log. It is the highest number while the decision is unknown.
+    place: u64,
+    pub(super) moment_ms: u64,
 }
 
 /// An attempt in one partition.
@@ -91,6 +103,8 @@ pub(super) enum Source {
     Entry(PartitionId, u64),
     /// In a decision of the home's snapshot, from which they were copied.
     Snapshot(Box<[u8]>),
+    /// In the shared hold.
+    Hold,
 }
 
 impl History {
@@ -106,6 +120,7 @@ impl History {
         let mut at_commit = StateSummary::of(&machine);
         let mut turns = Turns::new(usize::MAX);
         self.note_decisions(partition, snapshot_index, &machine);
+        machine.orders().for_each(|(batch, _)| self.note_order(batch, partition));
         self.note_holds(partition, snapshot_index, &machine);
         let replayed = replica.for_each_entry(snapshot_index + 1..=last_index, |index, data| {
             self.apply(partition, &mut machine, &mut turns, index, data)?;
@@ -167,17 +182,47 @@ impl History {
                 part.run = Some(run);
             }
         }
+        for step in steps.values() {
+            let batches = match *step {
+                Step::Order { id, moment_ms, decision, .. } => {
+                    self.note_order(OrderedBatch { id, moment_ms }, partition);
+                    decision.for_each(|(other, _)| _ = self.attempt(id, partition).part(other));
+                    &[OrderedBatch { id, moment_ms }][..]
+                }
+                Step::RunShared { ref batches } => batches,
+                _ => continue,
+            };
+            for batch in batches {
+                if let Some(part) = self.attempts.get_mut(&batch.id).map(|attempt| attempt.part(partition))
+                    && part.holds.is_some_and(|holds| holds.last_index + 1 == index)
+                {
+                    part.run = Some(run);
+                }
+            }
+        }
         self.note_holds(partition, index, machine);
         Ok(())
     }
 
+    /// Notes the place of a batch that its home has committed, unless this is a copy of that step.
+    fn note_order(&mut self, OrderedBatch { id, moment_ms }: OrderedBatch, home: PartitionId) {
+        self.ordered += 1;
+        let new = Sharing { place: self.ordered, moment_ms };
+        let sharing = &mut self.attempt(id, home).sharing;
+        *sharing = Some(sharing.map_or(new, |known| known.min(new)));
+    }
+
     fn note_decisions(&mut self, home: PartitionId, index: u64, machine: &PartitionMachine) {
+        let shared: OrderedSet<_> = machine.orders().map(|(batch, _)| batch.id).collect();
         for (id, decision) in machine.decisions() {
             let attempt = self.attempt(id, home);
             attempt.part(home).run = Some(LoggedRun { index, time_ms: machine.log_time_ms() });
             for (partition, writes) in decision {
                 let known = || KnownWrites::new(writes, Source::Snapshot(writes.as_bytes().into()));
-                attempt.part(partition).writes.get_or_insert_with(known);
+                let part = attempt.part(partition);
+                if !shared.contains(&id) {
+                    part.writes.get_or_insert_with(known);
+                }
             }
         }
     }
@@ -194,7 +239,14 @@ impl History {
                 first_index: index,
                 last_index: index,
             };
-            let holds = self.attempt(id, home).part(partition).holds.get_or_insert(new);
+            let attempt = self.attempt(id, home);
+            if let Some(written) = &hold.written {
+                attempt.sharing.get_or_insert(Sharing { place: u64::MAX, moment_ms: 0 });
+                // The home's part counts even without writes, because only its log tells the batch's place.
+                let last_hold = (partition == home || !written.is_empty()).then_some(0);
+                attempt.part(partition).writes = Some(KnownWrites { last_hold, source: Source::Hold });
+            }
+            let holds = attempt.part(partition).holds.get_or_insert(new);
             // An attempt's holds are listed in ascending order. So a new one is a further hold if the earlier ones were
             // just seen, and replaces them otherwise.
             *holds = match number > holds.last_number {
@@ -206,7 +258,11 @@ impl History {
     }
 
     fn attempt(&mut self, id: AttemptId, home: PartitionId) -> &mut Attempt {
-        self.attempts.entry(id).or_insert_with(|| Attempt { home, parts: vec![Part::new(home)] })
+        self.attempts.entry(id).or_insert_with(|| Attempt {
+            home,
+            parts: vec![Part::new(home)],
+            sharing: None,
+        })
     }
 
     /// Forgets the writes in a log that has turned out to be damaged, so that nobody tries to read them.
@@ -279,5 +335,8 @@ pub(super) fn writes_in<'a>(
 
 fn is_executed(status: &Status<'_>) -> bool {
     let Status::Done(reply) = status else { return false };
-    matches!(StepAnswer::decode(reply), Some(StepAnswer::Committed | StepAnswer::Done))
+    matches!(
+        StepAnswer::decode(reply),
+        Some(StepAnswer::Committed | StepAnswer::Done | StepAnswer::Tried { .. })
+    )
 }

@@ -173,7 +173,10 @@ impl<'a> StoredReplica<'a> {
         let is_write = |op: &Op<'_>| {
             op.kind == OpKind::Command
                 && !SealStep::is_step(op.body)
-                && matches!(step_of(op.body), None | Some(Command::Commit | Command::Run))
+                && matches!(
+                    step_of(op.body),
+                    None | Some(Command::Commit | Command::Run | Command::Order | Command::RunShared)
+                )
         };
         let mut writes = 0;
         let last_index = self.stop.map_or(self.last_index, |stop| stop.index - 1);

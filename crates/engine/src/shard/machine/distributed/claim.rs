@@ -95,13 +95,18 @@ impl PartitionMachine {
     /// The claim of an operation that joins its queues now.
     pub(super) fn claim(&self, operation: &Operation) -> Claim {
         let limit = self.store.limit();
-        // A hold adds nothing to the store, so no quota could stop a series of holds. The leader refuses them by naming a
-        // node without reserving anything, or by naming one although it evicts.
-        let is_refused = matches!(operation, Operation::Hold(_))
-            && !self.full_node.is_empty()
-            && (self.reserved_bytes == 0 || limit.policy.evicts());
+        let is_refused = matches!(operation, Operation::Hold(_)) && !self.has_room_for_hold();
         let full_node = (is_refused || self.store.is_full()).then(|| self.full_node.clone());
         Claim::new(limit.quota_bytes, full_node, operation, |command| growth_of_command(&self.store, command))
+    }
+
+    /// Whether the leader has admitted the growth of the holds in this entry.
+    pub(super) fn has_room_for_hold(&self) -> bool {
+        // A hold adds nothing to the store, so no quota could stop a series of holds. The leader refuses them by naming a
+        // node without reserving anything, or by naming one although it evicts.
+        let is_refused =
+            !self.full_node.is_empty() && (self.reserved_bytes == 0 || self.store.limit().policy.evicts());
+        !is_refused && !self.store.is_full()
     }
 
     /// Whether the leader has found nothing to evict for this entry, although the policy may evict the partition's keys.

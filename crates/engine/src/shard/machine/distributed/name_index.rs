@@ -111,6 +111,12 @@ impl NameIndex {
         first.into_iter().chain(others.take_while(|(other, _)| other.is_key()))
     }
 
+    /// All entries that conflict with `name`.
+    pub(super) fn conflicts(&self, name: HoldName) -> impl Iterator<Item = Entry> {
+        self.rest_of_slot(HoldName::first_in(name.slot()))
+            .filter(move |(other, _)| other.conflicts_with(name))
+    }
+
     /// The members that name a whole slot, in their order.
     pub(super) fn of_whole_slot(&self, slot: u16) -> impl Iterator<Item = OpId> {
         self.rest_of_slot(HoldName::of_slot(slot)).map(|(_, id)| id)

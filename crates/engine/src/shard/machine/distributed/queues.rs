@@ -10,9 +10,16 @@
 //! A member also stays while one of its keys is [reserved](super::reserved). The claims of blocked clients alone overtake the
 //! members that wait, since those may be waiting for them.
 //!
+//! The holds of batches are members too, but stand in no queue; [`sharing`] has their rules.
+//!
 //! # Invariants
-//! - Between two operations of the log, every member that is first in all its queues is a granted hold, or meets a reservation.
+//! - Between two operations of the log, every member that is first in all its queues is a granted hold, meets a reservation,
+//!   or is held up by a batch.
 //! - Between two entries, nothing waits behind a hold that was granted or last renewed [`PATIENCE_MS`] ago.
+
+mod sharing;
+
+pub(super) use sharing::Batch;
 
 use super::claim::Claim;
 use super::decisions::{put_body, take_body};
@@ -22,7 +29,7 @@ use super::{Conditions, HoldOverlay};
 use bytes::Bytes;
 use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::PartitionId;
-use ringfort_wire::distributed::{AttemptId, HoldName};
+use ringfort_wire::distributed::{AttemptId, HoldName, OrderedBatch};
 use ringfort_wire::entry::Op;
 use ringfort_wire::frame::{Reader, WireError};
 use std::collections::VecDeque;
@@ -50,11 +57,17 @@ pub struct HoldView {
     pub names: Vec<HoldName>,
     /// The log time of the grant; `None` while the hold waits.
     pub granted_ms: Option<u64>,
+    /// The partition that decides the attempt.
+    pub home: PartitionId,
+    /// The names that a shared hold writes; `None` for an exclusive one.
+    pub written: Option<Vec<HoldName>>,
 }
 /// Marks a renewed hold in a snapshot.
 const RENEWED: u8 = 0x7f;
 /// Marks a member with the priority of a claim in a snapshot.
 const CLAIM: u8 = 0x7e;
+/// Marks a shared hold in a snapshot.
+const SHARED: u8 = 0x7d;
 /// The number with which a `Try` or a write names the first granted hold of its attempt.
 pub(super) const FIRST_HOLD: u8 = 0;
 
@@ -102,6 +115,8 @@ pub(super) struct Hold {
     pub(super) is_import: bool,
     /// `None` while the hold waits.
     pub(super) grant: Option<Conditions>,
+    /// `Some` if the hold is shared.
+    pub(super) batch: Option<Box<Batch>>,
 }
 
 impl Hold {
@@ -174,7 +189,7 @@ impl Member {
         Place { rank, id }
     }
 
-    fn hold(&self) -> Option<&Hold> {
+    pub(super) fn hold(&self) -> Option<&Hold> {
         match &self.operation {
             Operation::Hold(hold) => Some(hold),
             Operation::Write(_) => None,
@@ -190,7 +205,7 @@ impl Member {
         self.grant().map(|grant| self.renewed_ms.unwrap_or(grant.time_ms))
     }
 
-    fn is_stuck(&self, now_ms: u64) -> bool {
+    pub(super) fn is_stuck(&self, now_ms: u64) -> bool {
         self.alive_ms().is_some_and(|alive_ms| is_overdue(alive_ms, now_ms))
     }
 
@@ -219,13 +234,19 @@ pub(super) enum Due {
     Turn(OpId),
     /// The member has left its queues, and must be answered.
     Answer(OpId, Sender, Dismissal),
+    /// The batch must be executed, unless it has no hold any more.
+    Run(OrderedBatch),
+    /// The `RunShared` at this place must get the replies of a batch.
+    Replies(OpId, Sender, AttemptId),
 }
 
 /// All queues of a partition.
 #[derive(Debug, Default)]
 pub(crate) struct Queues {
     members: OrderedMap<OpId, Member>,
+    /// All members but the shared holds.
     by_name: NameIndex,
+    shared: sharing::SharedHolds,
     /// The holds.
     by_attempt: OrderedSet<(AttemptId, OpId)>,
     /// The members that wait.
@@ -259,12 +280,13 @@ impl Queues {
 
     /// Whether a new member with this name would have to wait.
     pub(super) fn has_conflict(&self, name: HoldName) -> bool {
-        self.by_name.first_conflict(name).is_some()
+        self.by_name.first_conflict(name).is_some() || self.is_shared(name)
     }
 
     /// Whether a new member with this name would have to wait, although it has the priority of a claim.
     pub(super) fn has_conflict_for_claim(&self, name: HoldName) -> bool {
         self.first_in(name.slot()).is_some_and(|(first, place)| first.is_key() || place.rank != Rank::Other)
+            || self.shared_grants_on(name.whole_slot()).next().is_some()
     }
 
     /// The first entry in the queue of a slot.
@@ -281,22 +303,27 @@ impl Queues {
         self.members.get(&id)
     }
 
-    /// The granted holds that conflict with `name`: the name that each holds, and the log time of its grant.
-    pub(super) fn grants_on(&self, name: HoldName) -> impl Iterator<Item = (HoldName, u64)> {
-        self.by_name
-            .front(name)
-            .filter_map(|(held, id)| Some((held, self.members.get(&id)?.grant()?.time_ms)))
+    /// The granted holds that conflict with `name`: the name that each holds, its place, and the hold.
+    pub(super) fn grants_on(&self, name: HoldName) -> impl Iterator<Item = (HoldName, OpId, &Hold)> {
+        self.granted_among(self.by_name.front(name)).chain(self.shared_grants_on(name))
+    }
+
+    fn granted_among(
+        &self,
+        entries: impl Iterator<Item = (HoldName, OpId)>,
+    ) -> impl Iterator<Item = (HoldName, OpId, &Hold)> {
+        let holds = entries.filter_map(|(held, id)| Some((held, id, self.members.get(&id)?.hold()?)));
+        holds.filter(|(.., hold)| hold.grant.is_some())
     }
 
     /// The log time of the oldest grant that conflicts with `name`; `None` if there is none.
     pub(super) fn held_since_ms(&self, name: HoldName) -> Option<u64> {
-        self.grants_on(name).map(|(_, since_ms)| since_ms).min()
+        self.grants_on(name).filter_map(|(.., hold)| Some(hold.grant?.time_ms)).min()
     }
 
-    /// The attempt whose granted hold conflicts with the name of a key. There is at most one.
+    /// The attempt whose exclusive, granted hold conflicts with the name of a key. There is at most one.
     pub(super) fn holder_of(&self, name: HoldName) -> Option<AttemptId> {
-        let mut holds = self.by_name.front(name).filter_map(|(_, id)| self.members.get(&id)?.hold());
-        holds.find(|hold| hold.grant.is_some()).map(|hold| hold.attempt)
+        self.granted_among(self.by_name.front(name)).next().map(|(.., hold)| hold.attempt)
     }
 
     /// The log time of the oldest grant of a slot, or of any of its keys; `None` if there is none.
@@ -306,8 +333,8 @@ impl Queues {
 
     /// Whether one of `names` conflicts with a hold that has been granted for too long at `now_ms`.
     pub(super) fn is_stuck(&self, names: &[HoldName], now_ms: u64) -> bool {
-        let front = names.iter().flat_map(|name| self.by_name.front(*name));
-        front.filter_map(|(_, id)| self.members.get(&id)).any(|member| member.is_stuck(now_ms))
+        let grants = names.iter().flat_map(|name| self.grants_on(*name));
+        grants.filter_map(|(_, id, _)| self.members.get(&id)).any(|member| member.is_stuck(now_ms))
     }
 
     /// Whether an entry with the time `now_ms` would find a hold newly stuck.
@@ -363,6 +390,8 @@ impl Queues {
                 number: hold.number,
                 names: member.names.to_vec(),
                 granted_ms,
+                home: hold.home,
+                written: hold.batch.as_ref().map(|batch| batch.written.clone()),
             })
         })
     }
@@ -449,12 +478,16 @@ impl Queues {
     /// Like [`Self::join`], but the member gets no turn until one of its slots is [woken](Self::wake).
     pub(super) fn insert(&mut self, id: OpId, mut member: Member) {
         let place = member.place(id);
-        member.blocked = 0;
-        self.by_name.prefetch(&member.names);
-        for name in &member.names {
-            debug_assert!(!name.is_key() || !self.has_conflict(*name), "nobody waits under a key");
+        self.shared.add(id, &member);
+        self.by_name.prefetch(member.queued_names());
+        let mut blocked = 0;
+        for name in member.queued_names() {
+            debug_assert!(
+                !name.is_key() || self.by_name.first_conflict(*name).is_none(),
+                "nobody waits under a key"
+            );
             match (!name.is_key()).then(|| self.first_in(name.slot())).flatten() {
-                Some((first, ahead)) if first.is_key() || ahead < place => member.blocked += 1,
+                Some((first, ahead)) if first.is_key() || ahead < place => blocked += 1,
                 Some((_, overtaken)) => {
                     self.members.entry(overtaken.id).and_modify(|next| next.blocked += 1);
                 }
@@ -462,6 +495,7 @@ impl Queues {
             }
             self.by_name.insert(*name, place);
         }
+        member.blocked = blocked;
         self.growth += member.claim.growth;
         self.by_attempt.extend(member.hold().map(|hold| (hold.attempt, id)));
         if let Some(grant) = member.grant() {
@@ -483,7 +517,8 @@ impl Queues {
     /// The holds of normal priority that wait in the queue of a slot.
     pub(in crate::shard::machine) fn waiting_holds(&self, slot: u16) -> impl Iterator<Item = OpId> {
         let keys = self.by_name.front(HoldName::of_slot(slot)).filter(|(name, _)| name.is_key());
-        keys.map(|(_, id)| id).chain(self.by_name.of_whole_slot(slot)).filter(|id| {
+        let others = self.by_name.of_whole_slot(slot).chain(self.waiting_batches(slot));
+        keys.map(|(_, id)| id).chain(others).filter(|id| {
             let member = self.members.get(id);
             member.is_some_and(|member| member.hold().is_some() && member.place(*id).rank == Rank::Other)
         })
@@ -503,7 +538,7 @@ impl Queues {
         {
             debug_assert!(hold.grant.is_none(), "a hold is granted once");
             hold.grant(conditions);
-            for name in &member.names {
+            for name in member.queued_names() {
                 self.by_name.remove(*name, waiting);
                 self.by_name.insert(*name, member.place(id));
             }
@@ -516,7 +551,8 @@ impl Queues {
     /// Takes a member out of its queues. Those behind it may then be [due](Due::Turn).
     pub(super) fn remove(&mut self, id: OpId) -> Option<Member> {
         let member = self.members.remove(&id)?;
-        self.by_name.prefetch(&member.names);
+        self.shared.remove(id, &member);
+        self.by_name.prefetch(member.queued_names());
         self.growth -= member.claim.growth;
         if let Some(hold) = member.hold() {
             self.by_attempt.remove(&(hold.attempt, id));
@@ -528,11 +564,11 @@ impl Queues {
             debug_assert!(was_waiting, "a member without a grant is among those that wait");
             self.waiting_bytes -= member.bytes();
         }
-        member.names.iter().for_each(|name| self.by_name.remove(*name, member.place(id)));
+        member.queued_names().iter().for_each(|name| self.by_name.remove(*name, member.place(id)));
         if self.by_sender.is_empty() {
             return Some(member);
         }
-        for own in member.names.chunk_by(|a, b| a.slot() == b.slot()).map(|of_slot| of_slot[0]) {
+        for own in member.queued_names().chunk_by(|a, b| a.slot() == b.slot()).map(|of_slot| of_slot[0]) {
             // A first member that stood behind this one has just become first. A key was first already.
             if let Some((name, place @ Place { id: next_id, .. })) = self.first_in(own.slot())
                 && !name.is_key()
@@ -544,6 +580,7 @@ impl Queues {
                 self.due.extend((next.blocked == 0).then_some(Due::Turn(next_id)));
             }
         }
+        self.wake_behind(&member);
         Some(member)
     }
 
@@ -561,7 +598,10 @@ impl Queues {
         let of_entry = self.members.range(OpId { index, ..OpId::MIN }..=OpId { index, ..OpId::MAX });
         let is_named = |id: &OpId| position.is_none_or(|position| position == usize::from(id.position));
         let ids: Vec<OpId> = of_entry.map(|(id, _)| *id).filter(is_named).collect();
-        ids.into_iter().for_each(|id| self.dismiss(id, Dismissal::Skipped));
+        for id in ids {
+            self.dismiss(id, Dismissal::Skipped);
+            self.drop_commands(id);
+        }
     }
 
     /// Removes an attempt's holds up to `number`, granted or waiting.
@@ -626,7 +666,8 @@ impl Queues {
             && let Some((_, stuck)) = self.by_grant.pop_first()
         {
             let names = self.members.get(&stuck).map_or(&[][..], |member| &member.names);
-            let queued = slots_among(names).flat_map(|slot| self.by_name.of_whole_slot(slot));
+            let queued = slots_among(names)
+                .flat_map(|slot| self.by_name.of_whole_slot(slot).chain(self.waiting_batches(slot)));
             let waiting: OrderedSet<OpId> = queued.filter(|id| *id != stuck).collect();
             waiting.into_iter().for_each(|id| self.dismiss(id, Dismissal::Stuck));
         }
@@ -641,6 +682,7 @@ impl Queues {
     /// - 3 and 4: like 1 and 2, for the hold of an import.
     ///
     /// The kind of a renewed hold is preceded by [`RENEWED`] and the time of the renewal (8). [`CLAIM`] comes before both.
+    /// A shared hold has [`SHARED`] and its [batch](Batch::encode) in the place of [`CLAIM`].
     pub(in crate::shard::machine) fn encode(&self, out: &mut Vec<u8>, bodies: &mut Vec<Bytes>) {
         out.extend_from_slice(&(self.members.len() as u32).to_le_bytes());
         for (id, Member { sender, names, priority, operation, claim, renewed_ms, .. }) in &self.members {
@@ -649,6 +691,10 @@ impl Queues {
             out.extend([sender.session, sender.seq].into_iter().flat_map(u64::to_le_bytes));
             encode_names(names, out);
             out.extend((*priority == Priority::Claim).then_some(CLAIM));
+            if let Operation::Hold(Hold { batch: Some(batch), .. }) = operation {
+                out.push(SHARED);
+                batch.encode(out, bodies);
+            }
             if let Some(renewed_ms) = renewed_ms {
                 out.push(RENEWED);
                 out.extend_from_slice(&renewed_ms.to_le_bytes());
@@ -658,7 +704,7 @@ impl Queues {
                     out.push(0);
                     put_body(command, out, bodies);
                 }
-                Operation::Hold(Hold { attempt, number, home, growth, is_import, grant }) => {
+                Operation::Hold(Hold { attempt, number, home, growth, is_import, grant, .. }) => {
                     out.push(1 + u8::from(grant.is_some()) + 2 * u8::from(*is_import));
                     attempt.encode(out);
                     out.push(*number);
@@ -682,16 +728,18 @@ impl Queues {
             let (id, sender) =
                 (OpId { index: r.u64()?, position: r.u16()? }, Sender { session: r.u64()?, seq: r.u64()? });
             let names = decode_names(r)?;
-            let (priority, kind) = match r.u8()? {
-                CLAIM => (Priority::Claim, r.u8()?),
-                kind => (Priority::Normal, kind),
+            let (priority, batch, kind) = match r.u8()? {
+                CLAIM => (Priority::Claim, None, r.u8()?),
+                SHARED => (Priority::Normal, Some(Box::new(Batch::decode(r, bodies)?)), r.u8()?),
+                kind => (Priority::Normal, None, kind),
             };
+            let is_shared = batch.is_some();
             let (renewed_ms, kind) = match kind {
                 RENEWED => (Some(r.u64()?), r.u8()?),
                 kind => (None, kind),
             };
             let operation = match kind {
-                0 => Operation::Write(Bytes::copy_from_slice(take_body(r, bodies)?)),
+                0 if !is_shared => Operation::Write(Bytes::copy_from_slice(take_body(r, bodies)?)),
                 kind @ 1..=4 => Operation::Hold(Hold {
                     attempt: AttemptId::decode(r)?,
                     number: r.u8()?,
@@ -699,6 +747,7 @@ impl Queues {
                     growth: r.u64()?,
                     is_import: kind > 2,
                     grant: matches!(kind, 2 | 4).then(|| Conditions::decode(r, kind > 2)).transpose()?,
+                    batch,
                 }),
                 _ => return Err(r.malformed()),
             };
@@ -706,7 +755,11 @@ impl Queues {
             let is_granted = matches!(operation, Operation::Hold(Hold { grant: Some(_), .. }));
             let is_taken = |name: &HoldName| match priority {
                 Priority::Claim if !name.is_key() => is_granted && queues.has_conflict_for_claim(*name),
-                _ => (is_granted || name.is_key()) && queues.has_conflict(*name),
+                _ => {
+                    !is_shared
+                        && (is_granted || name.is_key())
+                        && queues.by_name.first_conflict(*name).is_some()
+                }
             };
             if !is_next || id.index > index || !HoldName::are_normalized(&names) || names.iter().any(is_taken)
             {

@@ -1,14 +1,16 @@
 //! Executes the writes of a committed transaction.
 //!
 //! Their `Try` has met no limit, and they now find the same keys under the same conditions. So nothing here can fail, and
-//! nothing is checked or undone.
+//! nothing is checked or undone. The same holds for a [batch](super::batches) with shared holds, which has had no `Try`, and
+//! whose replies are therefore collected.
 
 use super::Conditions;
 use super::queues::Grant;
 use crate::shard::machine::prefetch::PrefetchedCommands;
 use crate::shard::machine::script::Scripts;
 use crate::shard::machine::transaction::{COMMAND_STEPS, apply_one};
-use crate::shard::machine::{PartitionMachine, SLICES_PER_TURN, parse};
+use crate::shard::machine::{PartitionMachine, REPLY_GONE, SLICES_PER_TURN, parse};
+use crate::shard::reads::BYTES_PER_STEP;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_store::{ApplyContext, KeyLocation, Store, Task};
 use ringfort_wire::distributed::{StepAnswer, Write, WriteSource, Writes};
@@ -16,6 +18,11 @@ use ringfort_wire::request::CommandBody;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+
+/// Takes the place of a read's reply for which the partition has no room. It is no `TRYAGAIN`, for which a library would resend
+/// the writes beside it.
+const KEYS_HAVE_GROWN: &str =
+    "ERR the key has grown too large for this pipeline or transaction: send the read again";
 
 /// The conditions of an attempt's granted holds.
 pub(super) struct Grants {
@@ -38,6 +45,39 @@ impl Grants {
     }
 }
 
+/// The replies of a batch.
+pub(super) struct Replies {
+    /// Empty if nobody needs them.
+    array: Vec<u8>,
+    /// The number of leading writes that are none of the batch's commands.
+    skipped: usize,
+    bytes_max: usize,
+}
+
+impl Replies {
+    /// Prepares for the replies to `count` commands, or for none.
+    pub(super) fn new(count: Option<usize>, skipped: usize, bytes_max: usize) -> Self {
+        let mut array = Vec::new();
+        count.into_iter().for_each(|count| ReplyWriter::new(&mut array, Protocol::Resp2).array(count));
+        Self { array, skipped, bytes_max }
+    }
+
+    fn push(&mut self, write: &Write<'_>, reply: &[u8]) {
+        if self.array.is_empty() || self.skipped != 0 {
+            self.skipped = self.skipped.saturating_sub(1);
+        } else if self.array.len() + reply.len() <= self.bytes_max || reply.len() <= KEYS_HAVE_GROWN.len() {
+            self.array.extend_from_slice(reply);
+        } else {
+            let is_read = matches!(write.source, WriteSource::Command(command) if parse(command).is_some_and(|(_, name, _)| !name.spec().is_write));
+            ReplyWriter::new(&mut self.array, Protocol::Resp2).error(if is_read {
+                KEYS_HAVE_GROWN
+            } else {
+                REPLY_GONE
+            });
+        }
+    }
+}
+
 /// The progress of a `Run` through its writes.
 struct Progress {
     granted: Grants,
@@ -51,8 +91,10 @@ struct Progress {
     /// The next write, if it has started and needs more turns.
     running: Option<Task>,
     prefetched: PrefetchedCommands,
-    /// Reusable buffer for replies, which nobody receives.
+    /// Reusable buffer for the reply of one write.
     reply: Vec<u8>,
+    /// `None` if the writes were tried.
+    replies: Option<Replies>,
 }
 
 impl PartitionMachine {
@@ -65,6 +107,30 @@ impl PartitionMachine {
         steps: usize,
     ) -> Option<Task> {
         let writes = self.use_sequence_numbers(writes);
+        self.execute_all(granted, writes, None, steps, move |_| answer.to_vec()).err()
+    }
+
+    /// Executes the commands of a batch. Returns the array of their `replies`, or else the task that ends with it.
+    pub(super) fn execute_batch(
+        &mut self,
+        granted: Conditions,
+        writes: Writes<'_>,
+        replies: Replies,
+        steps: usize,
+    ) -> Result<Vec<u8>, Task> {
+        let array = |replies: Option<Replies>| replies.map_or_else(Vec::new, |replies| replies.array);
+        self.execute_all(Grants { first: granted, further: Vec::new() }, writes, Some(replies), steps, array)
+            .map(array)
+    }
+
+    fn execute_all(
+        &mut self,
+        granted: Grants,
+        writes: Writes<'_>,
+        replies: Option<Replies>,
+        steps: usize,
+        late_answer: impl Fn(Option<Replies>) -> Vec<u8> + Send + 'static,
+    ) -> Result<Option<Replies>, Task> {
         let mut progress = Progress {
             granted,
             present: self.conditions(),
@@ -75,13 +141,14 @@ impl PartitionMachine {
             running: None,
             prefetched: PrefetchedCommands::default(),
             reply: Vec::new(),
+            replies,
         };
         if progress.resume(&mut self.store, writes.as_bytes(), steps.saturating_mul(SLICES_PER_TURN)) {
-            return None;
+            return Ok(progress.replies);
         }
         let rest = writes.as_bytes()[std::mem::take(&mut progress.done_bytes)..].to_vec();
-        Some(Task::from_slices(steps, move |store| {
-            progress.resume(store, &rest, steps).then(|| answer.to_vec())
+        Err(Task::from_slices(steps, move |store| {
+            progress.resume(store, &rest, steps).then(|| late_answer(progress.replies.take()))
         }))
     }
 
@@ -99,7 +166,9 @@ impl Progress {
         let lookups = store.lookups();
         let is_done = self.execute_all(store, writes, steps);
         self.present.set(store);
-        store.set_lookups(lookups);
+        if self.replies.is_none() {
+            store.set_lookups(lookups);
+        }
         is_done
     }
 
@@ -122,6 +191,10 @@ impl Progress {
                     ERROR,
                     "a write of a committed transaction has another reply than its client got"
                 );
+            }
+            if let Some(replies) = &mut self.replies {
+                replies.push(&write, &self.reply);
+                spent += self.reply.len() / BYTES_PER_STEP;
             }
             spent += COMMAND_STEPS + store.take_spent();
             self.done_bytes = writes.len() - left.as_bytes().len();

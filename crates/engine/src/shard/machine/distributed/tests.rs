@@ -13,6 +13,7 @@ mod overlays;
 mod random;
 mod reads;
 mod reserved;
+mod shared;
 mod steps;
 mod stored;
 mod tries;

@@ -4,7 +4,7 @@
 //! its seq by then, so the later writes of its session go on. A read is not logged: its leader notes how far the log has
 //! come, and executes it once all members up to there have left.
 
-use super::queues::{Dismissal, Due, Member, Operation, Priority};
+use super::queues::{Dismissal, Due, Hold, Member, Operation, Priority};
 use super::reserved::Passage;
 use super::slots::{CommandNames, UNSHARDED, name_of, names_of, slots_among, whole_slots};
 use super::{LongClaim, OpId, Sender};
@@ -34,6 +34,12 @@ const TOO_MANY_WAITING: &[u8] =
 const REPLIES_TOO_LARGE: &[u8] =
     b"-TRYAGAIN The commands that waited for a transaction have too large replies: the command was not executed\r\n";
 
+/// The reads that may find or count keys which they do not name.
+const READS_OF_ALL_KEYS: [Command; 8] = {
+    use Command::{DbSize, Exec, Keys, Keyspace, RandomKey, Scan, SlotCount, SlotKeys};
+    [DbSize, Exec, Keys, Keyspace, RandomKey, Scan, SlotCount, SlotKeys]
+};
+
 /// Steps charged to the turn for each member that is executed, granted or dismissed.
 const MEMBER_STEPS: usize = 16;
 
@@ -58,7 +64,7 @@ impl WaitingWrite {
     }
 }
 
-/// What a leader has noted of a read in a partition with queues.
+/// What a replica has noted of a read in a partition with queues.
 #[derive(Debug)]
 pub(in crate::shard) struct QueuedRead {
     /// The read waits for the members up to this log index.
@@ -70,6 +76,10 @@ pub(in crate::shard) struct QueuedRead {
     is_claim: bool,
     /// Whether the read is the probe of a backup, which is behind the writes of all clients.
     is_probe: bool,
+    /// The read's command, if that must see all acknowledged writes even without names.
+    of_all_keys: Option<Command>,
+    /// Whether the read has several slots, and is sent again if it has come ahead of a hold.
+    is_judged: bool,
 }
 
 /// Whether a [`QueuedRead`] may be executed.
@@ -203,6 +213,11 @@ impl PartitionMachine {
                     }
                     self.answer_late(id, sender, &reply, answers);
                 }
+                Due::Run(batch) => self.run_batch(batch, turns.steps).map_err(Some)?,
+                Due::Replies(id, sender, batch) => {
+                    self.replies_of_batch(batch).encode(&mut reply);
+                    self.answer_late(id, sender, &reply, answers);
+                }
             }
             turns.spent += MEMBER_STEPS + self.store.take_spent() + reply.len() / BYTES_PER_STEP;
             self.follow_fills();
@@ -236,7 +251,14 @@ impl PartitionMachine {
         reply: &mut Vec<u8>,
         answers: &mut dyn Answers,
     ) -> Result<(), (Task, Runner)> {
-        let Some(member) = self.queues.member(id).filter(|member| member.is_next()) else { return Ok(()) };
+        let is_free = |member: &&Member| member.is_next() && !self.queues.is_held_up(id, member);
+        let Some(member) = self.queues.member(id).filter(is_free) else { return Ok(()) };
+        let sender = member.sender;
+        if member.hold().is_some_and(|hold| hold.batch.is_some()) {
+            self.grant_late(id, reply);
+            self.answer_late(id, sender, reply, answers);
+            return Ok(());
+        }
         let passage = match &member.operation {
             _ if member.priority == Priority::Claim => Passage::Free,
             Operation::Write(command) => self.passage_of(command),
@@ -246,7 +268,6 @@ impl PartitionMachine {
         if passage == Passage::Closed {
             return Ok(());
         }
-        let sender = member.sender;
         let Operation::Write(command) = &member.operation else {
             if let Operation::Hold(hold) = &member.operation {
                 self.record_grant(hold.attempt);
@@ -261,6 +282,10 @@ impl PartitionMachine {
             (member.claim.limit(&self.store), self.store.logical_bytes() + member.claim.growth);
         let full_node = member.claim.full_node.clone();
         let Some(member) = self.queues.remove(id) else { return Ok(()) };
+        // Only a write of one slot can have been passed by batches.
+        if let [slot] = member.names[..] {
+            self.record_among_batches(slot);
+        }
         let write = WaitingWrite { id, member, command };
         self.store.guard_reserved_keys(passage == Passage::Guarded);
         if !self.sessions.has_room_for_late_reply(sender.session) && may_return_data(&write.command) {
@@ -327,7 +352,7 @@ impl PartitionMachine {
         (!self.queues.is_empty()).then(|| self.queues.holder_of(self.hold_name(name)))?
     }
 
-    fn hold_name(&self, name: Name<'_>) -> HoldName {
+    pub(in crate::shard::machine) fn hold_name(&self, name: Name<'_>) -> HoldName {
         if UNSHARDED_DATABASES.contains(&name.database) {
             HoldName::of_slot(UNSHARDED)
         } else {
@@ -360,13 +385,14 @@ impl PartitionMachine {
         begun
     }
 
-    /// Notes what a read must wait for. The leader must be able to execute it otherwise.
+    /// Notes what a read must wait for. The replica must be able to execute it otherwise.
     pub(in crate::shard) fn queue_read(&self, command: &[u8]) -> QueuedRead {
         let names = names_of(command, self.slots, self.store.implied_tags());
         // A read can come just before a hold in one slot. A transaction must be in one place of the serial order for all
         // its slots, so it waits until they are all free.
-        let is_strict =
-            slots_among(&names).count() > 1 && command.starts_with(&(Command::Exec as u16).to_le_bytes());
+        let (body, has_several_slots) = (CommandBody::decode(command).ok(), slots_among(&names).count() > 1);
+        let name = body.and_then(|body| Command::from_u16(body.command));
+        let is_strict = has_several_slots && name == Some(Command::Exec);
         QueuedRead {
             last_index: if is_strict { u64::MAX } else { self.index },
             names,
@@ -374,6 +400,8 @@ impl PartitionMachine {
             reserved_names: self.reserved_names_of(command),
             is_claim: CommandBody::is_claim(command),
             is_probe: is_backup_request(command),
+            of_all_keys: name.filter(|name| READS_OF_ALL_KEYS.contains(name)),
+            is_judged: has_several_slots && body.is_some_and(|body| body.wants_version()),
         }
     }
 
@@ -392,11 +420,26 @@ impl PartitionMachine {
                 true => self.queues.first_waiting_write(),
                 false => self.queues.waiting_of(session, 0..=seq),
             });
-            return if write.is_some_and(is_earlier) { ReadTurn::Wait } else { ReadTurn::Now };
+            // A batch may be acknowledged before it has run.
+            let batch = self
+                .queues
+                .writing_batches()
+                .next()
+                .filter(|(id, _)| read.of_all_keys.is_some() && is_earlier(*id));
+            return match batch {
+                // INFO must work during an incident.
+                Some((_, member)) if member.is_stuck(now_ms) => match read.of_all_keys {
+                    Some(Command::Keyspace) => ReadTurn::Now,
+                    _ => ReadTurn::Stuck,
+                },
+                None if !write.is_some_and(is_earlier) => ReadTurn::Now,
+                _ => ReadTurn::Wait,
+            };
         }
         // A later claim may have overtaken earlier members.
         let is_claim = |id| self.queues.member(id).is_some_and(|member| member.priority == Priority::Claim);
         let mut ahead = read.names.iter().flat_map(|name| self.queues.by_name().front(*name));
+        let mut writers = read.names.iter().flat_map(|name| self.writers_of(*name));
         let oldest = self.awaited.reservations_on(&read.reserved_names).min_by_key(|oldest| oldest.index);
         let turn = match oldest {
             Some(reservation) if read.is_claim && !self.is_any_held(&read.names) => {
@@ -404,7 +447,8 @@ impl PartitionMachine {
             }
             Some(reservation) if reservation.index <= read.arrival_index => ReadTurn::Wait,
             _ if ahead.any(|(_, id)| is_earlier(id) || is_claim(id)) => ReadTurn::Wait,
-            _ => self.turn_before_later_holds(&read.names, now_ms),
+            _ if writers.any(|(_, id, _)| is_earlier(id)) => ReadTurn::Wait,
+            _ => self.turn_before_later_holds(read, now_ms),
         };
         match turn {
             ReadTurn::Wait | ReadTurn::Overtaken(_) if self.queues.is_stuck(&read.names, now_ms) => {
@@ -414,13 +458,31 @@ impl PartitionMachine {
         }
     }
 
+    /// Whether a follower's read must wait. It may ignore exclusive holds, but a batch can be acknowledged before it has run.
+    pub(in crate::shard) fn is_behind_batch(&self, read: &QueuedRead) -> bool {
+        let is_earlier = |id: OpId| id.index <= read.arrival_index;
+        let mut writers = read.names.iter().flat_map(|name| self.writers_of(*name));
+        writers.any(|(_, id, hold)| hold.batch.is_some() && is_earlier(id))
+            || read.of_all_keys.is_some_and(|command| command != Command::Keyspace)
+                && self.queues.writing_batches().any(|(id, _)| is_earlier(id))
+    }
+
+    /// The granted holds that may change `name`.
+    fn writers_of(&self, name: HoldName) -> impl Iterator<Item = (HoldName, OpId, &Hold)> {
+        self.queues.grants_on(name).filter(move |(.., hold)| hold.may_write(name))
+    }
+
     /// The turn of a read with which only later members conflict.
-    fn turn_before_later_holds(&self, names: &[HoldName], now_ms: u64) -> ReadTurn {
-        for of_slot in names.chunk_by(|a, b| a.slot() == b.slot()) {
+    fn turn_before_later_holds(
+        &self,
+        QueuedRead { names, is_judged, .. }: &QueuedRead,
+        now_ms: u64,
+    ) -> ReadTurn {
+        for of_slot in names.chunk_by(|a, b| a.slot() == b.slot()).filter(|_| !is_judged) {
             // The read would show a held key as it was before its transaction, beside a free key that a client has written
             // after seeing that transaction elsewhere.
-            let mut grants = of_slot.iter().flat_map(|name| self.queues.grants_on(*name));
-            if let Some((held, _)) = grants.find(|(held, _)| held.is_key() && of_slot != [*held]) {
+            let mut grants = of_slot.iter().flat_map(|name| self.writers_of(*name));
+            if let Some((held, ..)) = grants.find(|(held, ..)| held.is_key() && of_slot != [*held]) {
                 let is_awaited = self.queues.by_name().of_whole_slot(held.slot()).next().is_some();
                 let can_wait = self.queues.has_room() && !self.queues.is_stuck(&[held.whole_slot()], now_ms);
                 return if can_wait && !is_awaited {
@@ -431,7 +493,8 @@ impl PartitionMachine {
             }
         }
         // The grant of another key in the slot may be older than the read, and would bring an expired key back.
-        let grants_ms = names.iter().filter_map(|name| self.queues.held_since_ms(*name));
+        let grants = names.iter().flat_map(|name| self.writers_of(*name));
+        let grants_ms = grants.filter_map(|(.., hold)| Some(hold.grant?.time_ms));
         grants_ms.min().map_or(ReadTurn::Now, ReadTurn::At)
     }
 }

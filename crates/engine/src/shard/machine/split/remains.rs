@@ -8,7 +8,7 @@ use crate::shard::Submission;
 use crate::shard::machine::{Decisions, PartitionMachine, Purpose, REPLY_GONE, Sessions};
 use crate::shard::split::LateRequest;
 use ringfort_resp::Rules;
-use ringfort_wire::distributed::{Step, StepAnswer};
+use ringfort_wire::distributed::{AttemptId, Step, StepAnswer};
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::frame::{Reader, WireError};
 use ringfort_wire::map::split::NOT_EXECUTED;
@@ -35,7 +35,7 @@ impl Remains {
         out.push(self.splits);
         out.extend_from_slice(&self.until_ms.to_le_bytes());
         self.sessions.encode(rules, purpose, out);
-        self.decisions.encode(out, &mut Vec::new());
+        self.decisions.encode(rules, out, &mut Vec::new());
     }
 
     pub(super) fn decode(r: &mut Reader<'_>, rules: Rules) -> Result<Self, WireError> {
@@ -43,7 +43,7 @@ impl Remains {
             splits: r.u8()?,
             until_ms: r.u64()?,
             sessions: Sessions::decode(r, rules)?,
-            decisions: Decisions::decode(r, &mut &[][..])?,
+            decisions: Decisions::decode(r, rules, &mut &[][..])?,
         })
     }
 }
@@ -55,6 +55,11 @@ impl SplitState {
         if self.remains.first().is_some_and(|oldest| oldest.until_ms < now_ms) {
             self.remains.remove(0);
         }
+    }
+
+    /// The replies of a batch that has run in a parent.
+    pub(in crate::shard::machine) fn replies_of_batch(&self, id: AttemptId) -> Option<&[u8]> {
+        self.remains.iter().find_map(|remains| remains.decisions.replies_of(id))
     }
 
     /// Bytes of the remains' replies in this replica's memory.
@@ -97,7 +102,10 @@ impl PartitionMachine {
         let outcome =
             |id, index| remains.map_or(StepAnswer::Unknown, |remains| remains.decisions.outcome(id, index));
         let step_answer = match Step::decode(s.body) {
-            Ok(Step::Commit { id, index, .. }) => outcome(id, index),
+            Ok(Step::Commit { id, index, .. } | Step::Order { id, index, .. }) => outcome(id, index),
+            Ok(Step::RunShared { ref batches }) if let Some(last) = batches.last() => {
+                self.replies_of_batch(last.id)
+            }
             Ok(Step::Resolve { id }) => outcome(id, u64::MAX),
             Ok(Step::Run { .. } | Step::Release { .. } | Step::Forget { .. } | Step::Renew { .. }) => {
                 StepAnswer::Done

@@ -18,7 +18,7 @@ use super::Storage;
 use super::flushes::FlushKeeper;
 use crate::shard::raft::TICK_MS;
 use ringfort_resp::Command;
-use ringfort_wire::distributed::step_of;
+use ringfort_wire::distributed::{Step, step_of};
 use ringfort_wire::request::CommandBody;
 
 /// Ticks for which a leader goes on as usual after its disk has become low (400 ms). Replicas store the same data, so their
@@ -190,8 +190,9 @@ impl Storage {
 
 /// Whether an encoded command is logged although writes are refused, while the reserve lasts.
 pub(crate) fn may_use_reserve(command: &[u8]) -> bool {
-    // A transaction that only reads has all logged steps too. One that writes is refused at its `Try`.
-    step_of(command).is_some()
+    // A transaction that only reads has all logged steps too. One that writes is refused at its `Try`, so it must not share
+    // its holds.
+    step_of(command).is_some() && !matches!(Step::decode(command), Ok(Step::Share { .. }))
         || matches!(
             CommandBody::decode(command).ok().and_then(|body| Command::from_u16(body.command)),
             // A script must be loaded even if it only reads. Deleting is the way out if the data itself fills the disk.

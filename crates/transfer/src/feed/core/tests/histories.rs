@@ -1,4 +1,6 @@
 //! Merges random histories of transactions, plain writes and expiries, with restarts of the feed and a cut.
+//!
+//! Some of the transactions are batches of two homes, which share their holds.
 
 use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_testing::Rng;
@@ -16,12 +18,18 @@ struct History {
     logs: [Vec<Vec<u8>>; PARTITIONS as usize],
     versions: OrderedMap<u16, u64>,
     holders: OrderedMap<u16, u64>,
+    /// The batches that hold each key with their home, in the order of their grants.
+    sharers: OrderedMap<u16, Vec<(u64, u16)>>,
+    /// The committed batches with their homes, in order.
+    ordered: Vec<(u64, u16)>,
     attempts: u64,
 }
 
 struct Attempt {
     number: u64,
     wanted: Vec<u16>,
+    /// `Some` for a batch.
+    home: Option<u16>,
     /// The partitions that have yet to run it, once it is committed.
     unrun: Option<Vec<u16>>,
 }
@@ -32,14 +40,25 @@ impl History {
         self.logs.iter_mut().for_each(|log| log.push(unit(UnitKind::Plain, "")));
         let (mut running, last) = (Vec::new(), self.attempts + 30);
         while self.attempts < last || !running.is_empty() {
-            if running.len() < 4 && self.attempts < last {
+            if running.len() < 6 && self.attempts < last {
                 self.attempts += 1;
                 let wanted = (0..rng.range(2, 4)).map(|_| rng.below(KEYS) as u16).collect();
-                running.push(Attempt { number: self.attempts, wanted, unrun: None });
+                let home = (!rng.one_in(3)).then(|| u16::from(rng.one_in(4)));
+                running.push(Attempt { number: self.attempts, wanted, home, unrun: None });
             } else if rng.one_in(4) {
                 let key = rng.below(KEYS) as u16;
                 let holder = self.holders.get(&key).map(|number| AttemptId::new(1, *number));
-                self.record(key % USED, holder.map_or(UnitKind::Plain, UnitKind::Expired), &[key], rng);
+                let sharer = self.sharers.get(&key).and_then(|sharers| sharers.first());
+                let shared = sharer.map(|&(number, home)| UnitKind::Shared {
+                    holder: AttemptId::new(1, number),
+                    home: PartitionId(home),
+                });
+                self.record(
+                    key % USED,
+                    holder.map(UnitKind::Expired).or(shared).unwrap_or(UnitKind::Plain),
+                    &[key],
+                    rng,
+                );
             } else {
                 let attempt = running.swap_remove(rng.index(running.len()));
                 running.extend(self.step(attempt, rng));
@@ -50,8 +69,13 @@ impl History {
 
     fn step(&mut self, mut attempt: Attempt, rng: &mut Rng) -> Option<Attempt> {
         let number = attempt.number;
+        if let Some(home) = attempt.home {
+            return self.step_of_batch(attempt, home, rng);
+        }
         if let Some(key) = attempt.wanted.pop() {
-            if *self.holders.entry(key).or_insert(number) != number {
+            if *self.holders.entry(key).or_insert(number) != number
+                || !self.sharers.entry(key).or_default().is_empty()
+            {
                 self.holders.retain(|_, holder| *holder != number);
                 return None;
             }
@@ -69,6 +93,55 @@ impl History {
         self.holders.retain(|key, _| !held.contains(key));
         self.record(partition, part(number, is_home.then(|| unrun.clone())), &held, rng);
         Some(attempt)
+    }
+
+    fn step_of_batch(&mut self, mut attempt: Attempt, home: u16, rng: &mut Rng) -> Option<Attempt> {
+        let own = (attempt.number, home);
+        // A batch gets one hold in each partition.
+        if let Some(partition) = attempt.wanted.last().map(|key| key % USED) {
+            for key in
+                attempt.wanted.extract_if(.., |key| *key % USED == partition).collect::<OrderedSet<_>>()
+            {
+                let sharers = self.sharers.entry(key).or_default();
+                if self.holders.contains_key(&key) || sharers.iter().any(|(_, other)| *other != home) {
+                    self.sharers.values_mut().for_each(|sharers| sharers.retain(|sharer| *sharer != own));
+                    return None;
+                }
+                sharers.push(own);
+            }
+            self.record(partition, UnitKind::Granted(AttemptId::new(1, own.0)), &[], rng);
+        } else if let Some(unrun) = &mut attempt.unrun {
+            rng.shuffle(unrun);
+            let (partition, place) = (unrun.pop()?, self.ordered.iter().position(|batch| *batch == own)?);
+            for batch in self.ordered.clone().into_iter().take(place + 1).filter(|(_, of)| *of == home) {
+                self.run_batch(batch, partition, None, rng);
+            }
+        } else {
+            let held = self.sharers.iter().filter(|(_, sharers)| sharers.contains(&own));
+            let others: OrderedSet<_> =
+                held.map(|(key, _)| key % USED).filter(|other| *other != home).collect();
+            self.ordered.push(own);
+            self.run_batch(own, home, Some(others.iter().copied().map(PartitionId).collect()), rng);
+            attempt.unrun = Some(others.into_iter().collect());
+        }
+        Some(attempt)
+    }
+
+    fn run_batch(
+        &mut self,
+        batch: (u64, u16),
+        partition: u16,
+        others: Option<Vec<PartitionId>>,
+        rng: &mut Rng,
+    ) {
+        let mut keys = Vec::new();
+        for (key, sharers) in self.sharers.iter_mut().filter(|(key, _)| **key % USED == partition) {
+            keys.extend(sharers.extract_if(.., |sharer| *sharer == batch).map(|_| *key));
+        }
+        if !keys.is_empty() || others.is_some() {
+            let (attempt, home) = (AttemptId::new(1, batch.0), Some(PartitionId(batch.1)));
+            self.record(partition, UnitKind::Part { attempt, others, home }, &keys, rng);
+        }
     }
 
     fn record(&mut self, partition: u16, kind: UnitKind, keys: &[u16], rng: &mut Rng) {

@@ -6,7 +6,7 @@ use ringfort_ring::PartitionId;
 use ringfort_wire::feed::{Unit, UnitKind};
 use std::sync::Arc;
 
-fn recording(steps: usize, bytes_max: u64) -> Partition {
+pub(super) fn recording(steps: usize, bytes_max: u64) -> Partition {
     let mut p = Partition::in_slices(steps);
     let account = RecordingAccount { node_bytes_max: bytes_max.into(), ..RecordingAccount::default() };
     p.leader.start_recording(p.index, &Arc::new(account));
@@ -14,14 +14,15 @@ fn recording(steps: usize, bytes_max: u64) -> Partition {
 }
 
 /// Takes the units, each as its kind and the name and first argument of each effect.
-fn take_units(p: &mut Partition) -> Vec<String> {
+pub(super) fn take_units(p: &mut Partition) -> Vec<String> {
     let shown = |unit: Unit<'_>| {
         let kind = match unit.kind {
             UnitKind::Plain => "plain".to_owned(),
             UnitKind::Granted(id) => format!("granted {}", id.number()),
             UnitKind::Expired(id) => format!("expired {}", id.number()),
-            UnitKind::Part { attempt, others: None } => format!("part {}", attempt.number()),
-            UnitKind::Part { attempt, others: Some(others) } => {
+            UnitKind::Shared { holder, .. } => format!("shared {}", holder.number()),
+            UnitKind::Part { attempt, others: None, .. } => format!("part {}", attempt.number()),
+            UnitKind::Part { attempt, others: Some(others), .. } => {
                 format!("home {} {}", attempt.number(), others[0].0)
             }
         };
