@@ -179,6 +179,8 @@ impl Transactions {
                 if answer == Some(StepAnswer::Aborted) && cx.raft.is_leader() {
                     cx.counters.finisher_aborts += 1;
                     cx.push_own(OpKind::Command, &Step::Release { id, number: ALL_HOLDS }.encode());
+                    // The queued writes may be waiting for the end of this hold.
+                    cx.writes.note_overtaking_step();
                 }
             }
             RequestKind::Run => {

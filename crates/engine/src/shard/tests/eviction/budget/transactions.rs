@@ -221,6 +221,22 @@ fn a_release_overtakes_the_writes_that_wait_for_its_room() {
 }
 
 #[test]
+fn the_release_of_a_finisher_overtakes_too() {
+    let mut nodes = Nodes::new(Policy::NoEviction);
+    nodes.hold(&Part::storing(1, 0, "k", 300_000));
+    nodes.write(0, Command::Set, &[b"other", b"v"]);
+    nodes.tick(2);
+    assert!(nodes.leader(0).has_writes_waiting_for_memory());
+    let (now, mut requests) = (nodes.partitions[0].now, Vec::new());
+    for ms in [0, 1000] {
+        nodes.leader(0).finish_transactions(ms, now, |request, _| requests.push(request));
+    }
+    nodes.leader(0).finisher_answered(requests[0], Some(ringfort_wire::distributed::StepAnswer::Aborted));
+    nodes.settle();
+    assert_eq!(nodes.answers(), ["K", "+OK"], "the `Release`, and then the write");
+}
+
+#[test]
 fn writes_that_wait_for_a_slot_keep_their_room() {
     let mut nodes = Nodes::new(Policy::NoEviction);
     let part = Part::reading(1, 0, "held");
