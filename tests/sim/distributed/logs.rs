@@ -25,7 +25,7 @@ use ringfort_wire::{FrameKind, frame};
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Counts {
     pub(crate) commits: u64,
-    /// Those of the commits that had shared holds.
+    /// The committed transactions that had shared holds. `commits` counts them too.
     pub(crate) batches: u64,
     /// Entries after which two batches held a key that one of them writes.
     pub(crate) shared_keys: u64,
