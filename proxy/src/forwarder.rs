@@ -5,17 +5,19 @@
 //! element would then be lost. These writes instead follow the leader and are executed exactly once, over links to
 //! their own node and to the others.
 //!
-//! The node's finishers use the same lanes, to end the transactions of a dead proxy.
+//! The node's finishers use the same lanes, to end the transactions of a dead proxy. So do the very large commands of its
+//! cluster port, each of which is a transaction.
 
 use crate::core::SWEEP_US;
-use crate::transaction::StepOrigin;
+use crate::transaction::{Coordinator, StepOrigin};
 use crate::upstream::{Origin, Outcome, Upstream};
 use ringfort_ordered::OrderedMap;
 use ringfort_resp::error_reply;
 use ringfort_ring::{NodeId, PartitionId};
-use ringfort_session::Slots;
+use ringfort_session::clients::WorkerClients;
 use ringfort_session::hub::{Hub, InternalCommand};
-use ringfort_session::link::{Failure, LinkId};
+use ringfort_session::link::{DEADLINE_US, Failure, LinkId};
+use ringfort_session::{Host as _, OwnedCommand, Slots, Ticket};
 use ringfort_wire::distributed::{HoldReport, step_of};
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::working::Working;
@@ -26,6 +28,8 @@ use ringfort_wire::{ClusterMap, FrameKind, Reply, Status, WireError};
 /// The time starts again whenever the leader of the step's partition reports that it is working. Otherwise a long script
 /// would look like a broken link, for which the finisher gives up its leadership.
 const STEP_DEADLINE_US: u64 = 10_000_000;
+/// Added to the numbers of the coordinator's attempts, to tell their steps from those of finishers.
+const OF_COORDINATOR: u64 = 1 << 63;
 
 /// Executes the hub's internal commands that [have no deadline](InternalCommand::is_patient), and the steps of finishers.
 #[derive(Debug)]
@@ -33,6 +37,8 @@ pub struct Forwarder {
     upstream: Upstream,
     next_sweep_us: u64,
     step_answers: Vec<(u64, Option<Vec<u8>>)>,
+    /// `None` until the first very large command.
+    coordinator: Option<Box<Coordinator>>,
 }
 
 impl Forwarder {
@@ -42,6 +48,7 @@ impl Forwarder {
             upstream: Upstream::new(seed, STEP_DEADLINE_US),
             next_sweep_us: 0,
             step_answers: Vec::new(),
+            coordinator: None,
         };
         forwarder.follow_map(map);
         forwarder
@@ -49,7 +56,55 @@ impl Forwarder {
 
     /// Adopts a map if it is newer and of the same cluster. If the partitions have split, open steps get no answer.
     pub fn follow_map(&mut self, map: &ClusterMap) {
-        self.upstream.update_map(map.clone());
+        let has_split = self.upstream.partition_count() < map.partitions.get();
+        if let Some(coordinator) = self.coordinator.as_mut().filter(|_| has_split) {
+            coordinator.resend_refused();
+            self.send_own_steps();
+        }
+        if self.upstream.update_map(map.clone())
+            && let Some(coordinator) = self.coordinator.as_mut().filter(|_| has_split)
+        {
+            coordinator.follow_split(map);
+        }
+    }
+
+    /// Queues a client's command that [has pieces](OwnedCommand::pieces). `seed` must differ between all workers and processes.
+    pub fn submit_large(&mut self, client: u64, command: OwnedCommand, seed: u64, clients: &WorkerClients) {
+        let Some(map) = self.upstream.map() else { return };
+        let new = || Box::new(Coordinator::new(seed, DEADLINE_US, clients.clone()));
+        self.coordinator.get_or_insert_with(new).submit(client, command, false, map, clients.now_us());
+    }
+
+    /// Whether a very large command is unfinished.
+    #[inline]
+    pub fn has_large_commands(&self) -> bool {
+        self.coordinator.as_ref().is_some_and(|coordinator| !coordinator.is_idle())
+    }
+
+    /// Takes the replies to very large commands, each with its client and ticket.
+    pub fn take_replies(&mut self) -> Vec<(u64, Ticket, Vec<u8>)> {
+        self.coordinator
+            .as_mut()
+            .map_or_else(Vec::new, |coordinator| core::mem::take(&mut coordinator.output.replies))
+    }
+
+    fn send_own_steps(&mut self) {
+        for (origin, step) in
+            self.coordinator.iter_mut().flat_map(|coordinator| coordinator.output.requests.drain(..))
+        {
+            self.upstream
+                .submit_step(StepOrigin { attempt: origin.attempt | OF_COORDINATOR, ..origin }, step);
+        }
+    }
+
+    fn answer_step(&mut self, origin: StepOrigin, answer: Option<Vec<u8>>) {
+        match self.coordinator.as_mut().filter(|_| origin.attempt & OF_COORDINATOR != 0) {
+            Some(coordinator) => {
+                let origin = StepOrigin { attempt: origin.attempt & !OF_COORDINATOR, ..origin };
+                coordinator.answer(origin, answer.as_deref(), self.upstream.now_us());
+            }
+            None => self.step_answers.push((origin.attempt, answer)),
+        }
     }
 
     /// Uses exactly the `open` links from now on: each is a node, one of its workers, and its number of workers. A link
@@ -94,7 +149,7 @@ impl Forwarder {
 
     /// Whether any command is unanswered.
     pub fn is_busy(&self) -> bool {
-        self.upstream.calls() != 0
+        self.upstream.calls() != 0 || self.has_large_commands()
     }
 
     /// The partitions whose leaders the forwarder currently needs to reach.
@@ -154,7 +209,7 @@ impl Forwarder {
             };
             match origin {
                 Origin::Whole { ticket, .. } => hub.internal_command_done(ticket, answer),
-                Origin::Step(step) => self.step_answers.push((step.attempt, Some(answer))),
+                Origin::Step(step) => self.answer_step(step, Some(answer)),
                 Origin::Part { .. } | Origin::Accepted { .. } | Origin::Abandoned => {}
             }
         }
@@ -167,10 +222,22 @@ impl Forwarder {
             self.next_sweep_us = now_us + SWEEP_US;
             for (_, origin, _) in self.upstream.sweep() {
                 match origin {
-                    Origin::Step(step) => self.step_answers.push((step.attempt, None)),
+                    Origin::Step(step) => self.answer_step(step, None),
                     _ => debug_assert!(false, "only steps have a deadline here"),
                 }
             }
+            if let Some(coordinator) = &mut self.coordinator {
+                coordinator.sweep(
+                    now_us,
+                    |p| self.upstream.is_reachable(p),
+                    |p| self.upstream.is_backed_up(p),
+                );
+            }
+        }
+        if let Some(coordinator) = &mut self.coordinator {
+            coordinator.start_groups(now_us);
+            coordinator.resume_paused(now_us);
+            self.send_own_steps();
         }
         if self.upstream.has_late_calls() {
             self.upstream.pass_to_children(|map, _, origin, body| match origin {

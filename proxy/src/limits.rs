@@ -34,6 +34,8 @@ pub struct Limits {
     pub credit_requests: usize,
     /// Maximum bytes of unanswered requests on a link. A single request may be larger.
     pub credit_bytes: usize,
+    /// Whether the writes of one command over several slots travel element by element, like the pieces of a very large one.
+    pub has_tiny_pieces: bool,
 }
 
 impl Default for Limits {
@@ -45,6 +47,7 @@ impl Default for Limits {
             write_window: SESSION_WINDOW,
             credit_requests: CREDIT_REQUESTS - URGENT_REQUESTS,
             credit_bytes: CREDIT_BYTES,
+            has_tiny_pieces: false,
         }
     }
 }

@@ -22,6 +22,7 @@ mod patience;
 mod plan;
 mod sharing;
 mod split;
+mod stamps;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -38,7 +39,7 @@ use ringfort_session::clients::WorkerClients;
 use ringfort_session::hub::HUB_CLIENT;
 use ringfort_session::link::Failure;
 use ringfort_session::random::Random;
-use ringfort_session::{ClientCommand, Ticket};
+use ringfort_session::{ClientCommand, Pieces, Ticket};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, SharedGrant, Step, StepAnswer};
 use std::collections::VecDeque;
@@ -107,6 +108,8 @@ struct Environment {
     /// `None` until the first transaction begins.
     map: Option<Arc<ClusterMap>>,
     shared: Arc<Shared>,
+    /// See [`Limits::has_tiny_pieces`](crate::Limits::has_tiny_pieces).
+    has_tiny_pieces: bool,
 }
 
 impl Environment {
@@ -178,6 +181,7 @@ pub(crate) struct Coordinator {
     arrivals: group::Arrivals,
     patience: patience::Patience,
     sharing: sharing::Sharing,
+    last_stamps: stamps::LastStamps,
     /// Whether a client caches keys, and so must get their invalidations before the reply to its write.
     pub(crate) has_trackers: bool,
     last_attempt: u64,
@@ -223,11 +227,17 @@ impl Coordinator {
             deadline_us,
             awaiting_memory: VecDeque::new(),
             clients: clients.clone(),
-            environment: Environment { now_us: 0, map: None, shared: Arc::new(Shared::new(clients)) },
+            environment: Environment {
+                now_us: 0,
+                map: None,
+                shared: Arc::new(Shared::new(clients)),
+                has_tiny_pieces: false,
+            },
             groups: group::Queue::default(),
             arrivals: group::Arrivals::default(),
             patience: patience::Patience::default(),
             sharing: sharing::Sharing::default(),
+            last_stamps: stamps::LastStamps::default(),
             has_trackers: false,
             last_attempt: 0,
             attempts: OrderedMap::new(),
@@ -275,7 +285,8 @@ impl Coordinator {
     pub(crate) fn begin(&mut self, client: u64, command: &ClientCommand<'_>, map: &ClusterMap, now_us: u64) {
         self.environment.now_us = now_us;
         self.follow_map(map);
-        self.begin_planned(client, command, Plan::of(command, map));
+        let plan = Plan::of(command, self.stamper(&[], map), map);
+        self.begin_planned(client, command, plan);
         // A split waits for the commands that wait behind a blocked client's claim.
         if self.is_quiescing
             && client == HUB_CLIENT
@@ -293,7 +304,10 @@ impl Coordinator {
     }
 
     fn begin_planned(&mut self, client: u64, command: &ClientCommand<'_>, plan: Plan) {
-        let memory = TransactionMemory::new(&self.clients, command.args.body_bytes());
+        let memory = TransactionMemory::new(
+            &self.clients,
+            command.args.body_bytes() + plan.pieces().map_or(0, Pieces::held_bytes),
+        );
         self.queued.push_back(Transaction {
             client,
             ticket: command.ticket,
@@ -342,7 +356,7 @@ impl Coordinator {
                 plan,
                 &mut self.output,
             );
-            self.output.paused.extend(attempt.home().is_none().then_some(self.last_attempt));
+            self.output.paused.extend((!attempt.is_waiting()).then_some(self.last_attempt));
             self.attempts.insert(self.last_attempt, Box::new((transaction, attempt)));
         }
     }

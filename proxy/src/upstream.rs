@@ -261,6 +261,9 @@ pub(crate) struct Upstream {
     pub(crate) started_with: Option<String>,
     /// The mark of the import whose commands are being submitted; 0 for any other client.
     pub(crate) import_mark: u8,
+    /// Whether writes get [stamps](ringfort_wire::stamp), and the encoded one for the write that is submitted next.
+    pub(crate) needs_stamps: bool,
+    pub(crate) stamp: Option<Vec<u8>>,
     /// Bytes of the writes that clients have submitted in this turn.
     pub(crate) written_bytes: usize,
     /// When the request that was answered last had been sent, in µs, and whether it was a read. For the slow log.
@@ -310,6 +313,8 @@ impl Upstream {
             is_multikey_atomic: false,
             started_with: None,
             import_mark: 0,
+            needs_stamps: false,
+            stamp: None,
             written_bytes: 0,
             last_answered: (0, false),
             nodes: Vec::new(),
@@ -397,6 +402,7 @@ impl Upstream {
             }
         }
         self.is_multikey_atomic = map.setting_is_on(ringfort_wire::settings::ATOMIC_MULTIKEY);
+        self.needs_stamps = ringfort_wire::settings::EventLetters::need_stamps(&map);
         self.map = Some(map);
         if has_new_count {
             self.apply_early_announcements();

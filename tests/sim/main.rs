@@ -315,6 +315,12 @@ fn caches() {
         ("a keyspace event", |report| report.key_events),
     ];
     run_until_seen(seeds_with(world::CACHE_SEEDS), 2, &events);
+    // A fault may delay an event for longer than the later ones of its pipeline wait.
+    let calm = seeds_with(world::CACHE_SEEDS)
+        .map(|seed| Options { faults_us: 3 * options::SECOND, ..Options::of(seed).without_faults() });
+    for options in calm.filter(|options| options.order_settings().is_empty()).take(2) {
+        assert_ne!(World::new(options, false).run().unwrap().key_events, 0);
+    }
 }
 
 /// Runs only seeds with publishers and subscribers; see `world/channels.rs` and `world/numbered.rs`.

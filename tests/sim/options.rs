@@ -410,7 +410,8 @@ impl Options {
         let shrunk = Self::shrink(&mut limits, &mut bounds);
         let mut seeding = Rng::new(seed ^ 0x7365_6564_696e_6700);
         let write_window = if limits.one_in(3) { limits.spread(1, 64) } else { 1024 };
-        let proxy_limits = ProxyLimits { write_window, ..Self::shrink_proxy(&mut bounds) };
+        let proxy_limits =
+            ProxyLimits { write_window, has_tiny_pieces: seed % 5 == 2, ..Self::shrink_proxy(&mut bounds) };
         Self {
             seed,
             limits: Limits {
@@ -577,6 +578,7 @@ impl Options {
             write_window: 1,
             credit_requests: 1,
             credit_bytes: 1,
+            has_tiny_pieces: false,
         };
         // A partition now handles requests one at a time, so lighten the load.
         self.think_us = 200_000;

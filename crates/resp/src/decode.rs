@@ -249,6 +249,11 @@ impl CommandDecoder {
         &self.args
     }
 
+    /// Like [`CommandDecoder::args`], without a copy.
+    pub fn into_args(self) -> Vec<Range<usize>> {
+        self.args
+    }
+
     /// Returns argument `i` of the last complete command. `buf` must be the buffer that was decoded.
     ///
     /// # Panics

@@ -74,6 +74,8 @@ struct Entry {
     unsharded: u8,
     /// How often the parts of a read have not fitted together.
     tears: u8,
+    /// Whether the entry is an MGET whose reply was too large, and that is read again in pieces.
+    is_large: bool,
     /// Whether the entry is a script behind a publication. The messages of a step's scripts leave before all others.
     must_lead: bool,
     /// The command in [`Batch::bytes`]. It is empty for one that runs alone and that the session keeps anyway.
@@ -283,9 +285,11 @@ impl Session {
         }
         let is_first = self.replies.is_next(ticket);
         let is_last = self.input.is_all_decoded();
+        let may_be_repeated =
+            |spec: &CommandSpec| self.batch.credit.allows(spec) || spec.command == Command::MGet;
         if is_first
             && is_last
-            && matches!(handed, Handed::Input { spec, slots: Slots::One(_), .. } if !self.batch.credit.allows(spec))
+            && matches!(handed, Handed::Input { spec, slots: Slots::One(_), .. } if !may_be_repeated(spec))
         {
             self.batch.is_closed = true;
             self.input.pass_rest();
@@ -324,8 +328,17 @@ impl Session {
         }
         let unsharded = unsharded_slot(self.connection.database).map_or(0, |_| self.connection.database);
         let must_lead = spec.command.is_script() && core::mem::take(&mut self.batch.has_publication);
-        let entry =
-            Entry { ticket, spec, slots, kind, unsharded, tears: 0, must_lead, bytes: start..bytes.len() };
+        let entry = Entry {
+            ticket,
+            spec,
+            slots,
+            kind,
+            unsharded,
+            tears: 0,
+            is_large: false,
+            must_lead,
+            bytes: start..bytes.len(),
+        };
         let (batch, is_batched) = (&mut self.batch, self.connection.is_batched());
         batch.needless = if is_batched { 0 } else { batch.needless + 1 };
         batch.is_closed |= goes_alone || bytes.len() >= BATCH_BYTES_MAX || batch.needless > NEEDLESS_MAX;
@@ -435,6 +448,11 @@ impl Session {
         let entry = self.batch.entries.get(index)?;
         let args = Args::of_encoded(entry.encoded(&self.batch.bytes), &self.batch.args)?;
         let spec = if entry.is_tried() { Command::Unchanged.spec() } else { entry.spec };
-        Some(self.client_command(entry.ticket, spec, entry.slots, Args { wants_version, ..args }))
+        Some(self.client_command(
+            entry.ticket,
+            spec,
+            entry.slots,
+            Args { wants_version, is_large: entry.is_large, ..args },
+        ))
     }
 }

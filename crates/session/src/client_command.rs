@@ -44,6 +44,8 @@ pub struct Args<'a> {
     pub(crate) is_batch: bool,
     /// Whether the command is a read that [asks for its version](CommandBody::mark_for_version).
     pub(crate) wants_version: bool,
+    /// See [`ClientCommand::is_large`].
+    pub(crate) is_large: bool,
     /// What follows the arguments at the [end](rights_at_end) of `buf`.
     pub(crate) trailer: Trailer,
 }
@@ -77,6 +79,7 @@ impl<'a> Args<'a> {
             is_unordered: false,
             is_batch: false,
             wants_version: false,
+            is_large: false,
             trailer: Trailer::None,
         }
     }
@@ -247,6 +250,13 @@ impl ClientCommand<'_> {
     /// Whether the command is an EXEC that [is a batch](CommandBody::mark_batch).
     pub fn is_batch(&self) -> bool {
         self.args.is_batch
+    }
+
+    /// Whether the command or its reply exceeds one request, so that the host must [take its pieces](crate::Session::take_pieces)
+    /// and execute them as one transaction.
+    #[inline]
+    pub fn is_large(&self) -> bool {
+        self.args.is_large
     }
 
     /// What the session of an EXEC publishes after it, if it has asked for sequence numbers.

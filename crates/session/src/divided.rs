@@ -1,50 +1,37 @@
-//! Executes a command that is too large for one request as a series of smaller ones, such as a DEL of five million keys.
+//! Admits a command that is too large for one request, such as a DEL of five million keys.
 //!
 //! One request is one log entry, which is copied and applied in one piece. At hundreds of megabytes that would stall every
 //! replica for longer than an election timeout. So the session keeps the command, and puts one *piece* at a time at the front
-//! of its input. Each piece is checked, ordered and routed like any command of the client. The replies to the pieces are
-//! empty, except that the last one is the reply of the whole command.
+//! of its input, where it is checked like any command of the client. With the last one the host gets the whole command, which
+//! it executes as one transaction.
 //!
 //! # Invariants
-//! - Nothing is executed before the whole command has arrived.
-//! - A piece starts only after the previous one has succeeded, and no later command starts before the last one is answered.
+//! - Nothing is executed before all pieces are checked and all earlier commands are answered.
+//! - No later command starts before the whole command is answered.
 
-mod join;
+pub(crate) mod joined;
 pub(crate) mod layout;
+pub(crate) mod pieces;
 
-use crate::clients::ClientMemory;
-use crate::session::Pending;
-use crate::{Answer, Session, Ticket};
-use core::ops::Range;
-use join::JoinedReply;
+use crate::session::Handed;
+use crate::{Host, Session, Slots, Ticket};
 use layout::Layout;
-use ringfort_resp::{CommandDecoder, CommandSpec, Limits, Protocol, ReplyWriter};
+use pieces::Pieces;
+use ringfort_resp::{Command, CommandSpec, Limits, level, write_command};
 
 /// Most arguments of any command. Each takes 16 bytes besides its text.
 pub(crate) const ARGS_MAX: usize = 1 << 24;
 /// Most bytes of any command: half of the memory of all clients.
-pub(crate) const COMMAND_BYTES_MAX: usize = 512 << 20;
-/// Most bytes of the joined reply, which leaves room below [`OUTPUT_BYTES_MAX`](crate::OUTPUT_BYTES_MAX) for earlier ones.
-const JOINED_BYTES_MAX: usize = 256 << 20;
-/// Most elements of a piece. Looking up so many keys takes a few milliseconds.
-const PIECE_ELEMENTS_MAX: usize = 8192;
-/// Most bytes of a piece's elements, unless it has only one.
-const PIECE_BYTES_MAX: usize = 1 << 20;
+pub const COMMAND_BYTES_MAX: usize = 512 << 20;
 
-/// A command whose pieces are being executed.
+/// A command whose pieces are being checked.
 #[derive(Debug)]
 pub(crate) struct Divided {
-    spec: &'static CommandSpec,
-    layout: Layout,
-    /// The command as it was received.
-    bytes: Vec<u8>,
-    /// The decoder that has found the arguments in `bytes`.
-    decoder: CommandDecoder,
-    /// The arguments that are the elements of the current piece.
-    piece: Range<usize>,
-    reply: JoinedReply,
+    pub(crate) pieces: Pieces,
+    /// The number of elements in the pieces so far, the one in the input included.
+    checked: usize,
     /// Whether the reply is dropped. CLIENT REPLY SKIP applies only to the first piece.
-    is_silent: bool,
+    pub(crate) is_silent: bool,
 }
 
 /// Whether a command with so many arguments and bytes can be sent to a partition as it is.
@@ -57,10 +44,12 @@ pub(crate) fn fits_a_request(args: usize, bytes: usize) -> bool {
 impl Session {
     /// Replaces the command just decoded, which starts at `start`, by its first piece, or refuses it.
     #[cold]
-    pub(crate) fn divide(&mut self, start: usize) {
+    pub(crate) fn divide(&mut self, start: usize, host: &dyn Host) {
         let args = self.input.args(start, 0);
         let spec = self.connection.look_up(args.get(0));
-        let layout = spec.and_then(|spec| Layout::of(spec, args.len(), |i| args.get(i)));
+        // The replicas could not keep the values that HGETDEL has deleted until its client has them.
+        let divisible = spec.filter(|spec| spec.command != Command::HGetDel);
+        let layout = divisible.and_then(|spec| Layout::of(spec, args.len(), |i| args.get(i)));
         // A piece is too large if one of its elements is.
         let Some((spec, layout)) = spec.zip(layout).filter(|_| self.divided.is_none()) else {
             return self.reject_large(spec, "");
@@ -68,65 +57,58 @@ impl Session {
         if self.multi.is_open() {
             return self.reject_large(Some(spec), " inside MULTI");
         }
-        // The invalidation of an early piece's key could reach the client before the value, which it would then keep.
+        // The hub would have to register millions of keys at once.
         if !spec.is_write && self.connection.is_tracking() {
             return self.reject_large(Some(spec), " under CLIENT TRACKING");
         }
+        if spec.is_write && host.map().is_some_and(|map| map.feature_level < level::SHARED_HOLDS) {
+            return self.reject_large(Some(spec), " until the cluster is at feature level 11");
+        }
         let (bytes, decoder) = self.input.take_command(start);
-        let (piece, reply) = (layout.start..layout.start, JoinedReply::default());
-        self.start_piece(Box::new(Divided { spec, layout, bytes, decoder, piece, reply, is_silent: false }));
+        let pieces = Pieces::new(layout, bytes, decoder.into_args());
+        self.start_piece(Box::new(Divided { pieces, checked: 0, is_silent: false }));
     }
 
-    /// Records that the current piece has been handed to the host.
+    /// Goes on after the piece just decoded has passed all checks. Returns whether another one is in the input now.
     #[cold]
-    pub(crate) fn await_piece(&mut self, ticket: Ticket) {
-        if let Some(divided) = &mut self.divided {
-            divided.is_silent |= self.is_silent;
-            self.pending.insert(ticket, Pending::Piece);
-            self.awaited.begin(ticket);
+    pub(crate) fn pass_piece(&mut self, spec: &'static CommandSpec, slots: Slots) -> bool {
+        let Some(mut divided) = self.divided.take() else { return false };
+        let args = self.input.args(self.input.last_start(), self.connection.database);
+        divided.pieces.note_slots(&self.client_command(Ticket::default(), spec, slots, args));
+        divided.is_silent |= self.is_silent;
+        self.is_silent = divided.is_silent;
+        let has_more = divided.checked < divided.pieces.elements();
+        match has_more {
+            true => self.start_piece(divided),
+            false => self.divided = Some(divided),
         }
+        has_more
     }
 
-    /// Takes the host's reply to the current piece, and starts the next piece or answers the whole command.
+    /// Reserves the ticket of the command whose last piece has just passed.
     #[cold]
-    pub(crate) fn answer_piece(&mut self, ticket: Ticket, reply: &[u8]) {
-        // A session that is closing has dropped the command.
-        let Some(mut divided) = self.divided.take() else { return self.answer(ticket, b"") };
-        let (Layout { width, join, .. }, is_silent) = (divided.layout, divided.is_silent);
-        let bytes_max =
-            ClientMemory(self.connection.clients.all()).collected_bytes_max().min(JOINED_BYTES_MAX);
-        let outcome = match reply.strip_prefix(b"-") {
-            Some(error) => Err(String::from_utf8_lossy(error.trim_ascii_end()).into_owned()),
-            None if divided.reply.bytes + reply.len() > bytes_max => {
-                Err(format!("ERR the reply is too large; the limit is {} MiB", bytes_max >> 20))
-            }
-            None => Ok(divided.reply.push(join, reply, divided.piece.len() / width)),
-        };
-        match outcome {
-            Ok(true) if divided.piece.end < divided.decoder.args().len() => {
-                self.start_piece(divided);
-                self.answer(ticket, b"");
-            }
-            _ if is_silent => self.answer(ticket, b""),
-            Ok(_) => self.answer_with(ticket, Answer::Shared(divided.reply.finish(join))),
-            Err(error) => self.answer_error(ticket, &divided.failure(&error)),
-        }
+    pub(crate) fn hand_large(&mut self, spec: &'static CommandSpec) -> Handed {
+        let ticket = self.expect(spec, self.input.last_start());
+        self.awaited.begin(ticket);
+        Handed::Large(ticket, spec)
     }
 
-    /// Answers the whole command, because the session itself has refused the current piece.
-    #[cold]
-    pub(crate) fn refuse_piece(&mut self, divided: &Divided, error: &str) {
-        if !self.is_silent && !divided.is_silent {
-            self.replies.write(self.connection.protocol(), |w| w.error(&divided.failure(error)));
-        }
+    /// Takes the pieces of the command that [`Session::next`] has just returned, which [is large](crate::ClientCommand::is_large).
+    /// `None` if only its reply is, so that the command itself has all elements.
+    pub fn take_pieces(&mut self, ticket: Ticket) -> Option<Pieces> {
+        self.memory.large_command = Some(ticket);
+        self.divided.take_if(|_| self.awaited.ticket() == Some(ticket)).map(|divided| divided.pieces)
     }
 
     fn start_piece(&mut self, mut divided: Box<Divided>) {
-        self.input.prepend(divided.next_piece());
+        let (elements, mut piece) = (divided.pieces.piece_from(divided.checked, usize::MAX), Vec::new());
+        divided.checked = elements.end;
+        divided.pieces.with_args(elements, |args| write_command(args, &mut piece));
+        self.input.prepend(piece);
         self.divided = Some(divided);
         // A client that has closed its connection gets the whole command executed, however long that takes.
         self.ending.restart_departure(self.connection.clients.now_us());
-        // A host that answers at once would otherwise execute all pieces in one turn.
+        // Checking all pieces in one turn would delay the other clients.
         self.yield_before_next_command();
     }
 
@@ -138,46 +120,5 @@ impl Session {
             spec,
             &format!("ERR this command may have at most {args_max} arguments and {mib} MiB{circumstance}"),
         );
-    }
-}
-
-impl Divided {
-    /// The memory of the command and of its replies so far, in bytes.
-    pub(crate) fn held_bytes(&self) -> usize {
-        self.bytes.len() + size_of_val(self.decoder.args()) + self.reply.bytes
-    }
-
-    /// Advances to the next piece, and encodes it as a client would.
-    fn next_piece(&mut self) -> Vec<u8> {
-        let (Layout { start, width, is_counted, .. }, ranges) = (self.layout, self.decoder.args());
-        let first = self.piece.end;
-        let elements = ranges[first..].chunks(width).take(PIECE_ELEMENTS_MAX);
-        let fitting =
-            elements.take_while(|element| element[width - 1].end - ranges[first].start <= PIECE_BYTES_MAX);
-        let count = fitting.count().max(1);
-        self.piece = first..first + count * width;
-
-        let mut out = Vec::new();
-        let writer = &mut ReplyWriter::new(&mut out, Protocol::Resp2);
-        writer.array(start + self.piece.len());
-        for i in (0..start).chain(self.piece.clone()) {
-            match is_counted && i == start - 1 {
-                true => writer.bulk(count.to_string().as_bytes()),
-                false => writer.bulk(self.decoder.arg(&self.bytes, i)),
-            }
-        }
-        out
-    }
-
-    /// The error of the whole command. A client would take that of a later piece, such as MOVED or OOM, for a promise that
-    /// nothing has changed.
-    fn failure(&self, error: &str) -> String {
-        let done = (self.piece.start - self.layout.start) / self.layout.width;
-        match self.spec.is_write && done > 0 {
-            true => {
-                format!("ERR outcome unknown: the command failed after its first {done} elements: {error}")
-            }
-            false => error.to_owned(),
-        }
     }
 }

@@ -20,6 +20,7 @@ mod terms;
 mod waits;
 
 pub use crate::commands::info::{DatabaseCounts, PendingInfo};
+pub use pubsub::event_order::STAMP_US;
 pub use waits::{HUB_CLIENT, InternalCommand};
 
 use crate::clients::WorkerClients;
@@ -269,6 +270,8 @@ impl Hub {
             HubEvent::Entered { id, .. } | HubEvent::Offer { id, .. } | HubEvent::Held { id, .. } => {
                 self.waits.apply_event(id, event, self.now_us)
             }
+            HubEvent::Ranked { partition, id, rank } => self.events.note_stamp(partition, (id, rank)),
+            HubEvent::Announced { partition, stamp } => self.take_announcement(partition, stamp, clients),
             HubEvent::Event { .. } | HubEvent::Told { .. } | HubEvent::Untold { .. } => {
                 self.take_event(event, clients)
             }
@@ -381,6 +384,7 @@ impl Hub {
         self.sweep_links();
         self.sweep_caches();
         self.sweep_order(clients);
+        self.sweep_events(clients);
         self.sweep_publications(clients);
         self.send_confirmations();
         self.deliveries.sweep();

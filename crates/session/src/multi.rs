@@ -18,6 +18,7 @@ use crate::commands::pubsub;
 use crate::commands::script::{Request, crossing};
 use crate::dispatch::{Dispatch, cross_slot, slots_of};
 use crate::replies::recent_args;
+use crate::session::hub_ops::QueuedHubOp;
 use crate::session::{Due, Pending};
 use crate::{Answer, Args, ClientCommand, Host, Session, Slots, Ticket, connection};
 use ringfort_resp::{
@@ -352,12 +353,20 @@ impl Session {
         let (mut out, mut decoder, protocol) =
             (Vec::new(), CommandDecoder::new(Limits::default()), self.protocol());
         ReplyWriter::new(&mut out, protocol).array(multi.steps.len());
-        let mut hub_ops = Vec::new();
+        let (mut hub_ops, mut messages, mut place) = (Vec::new(), multi.script_messages.iter().peekable(), 0);
         for (spec, step) in &multi.steps {
             match step {
                 // A reply this large ends the session anyway, so stop building it.
                 _ if crate::OUTPUT_BYTES_MAX < out.len() => break,
-                Step::Partition => out.extend_from_slice(replies.next().unwrap_or(NO_REPLY)),
+                // A script's reply waits for its messages.
+                Step::Partition => {
+                    while let Some((_, spec, whole)) = messages.next_if(|(of_script, ..)| *of_script <= place)
+                    {
+                        hub_ops.push(QueuedHubOp { offset: out.len(), spec, whole, is_of_script: true });
+                    }
+                    place += 1;
+                    out.extend_from_slice(replies.next().unwrap_or(NO_REPLY));
+                }
                 Step::Failure(error) => {
                     ReplyWriter::new(&mut out, protocol).error(error);
                     self.connection.count(spec, 0, Some(error.as_bytes()));
@@ -368,7 +377,7 @@ impl Session {
                 }
                 // The hub answers later. Remember the offset at which its reply belongs.
                 Step::Connection(whole) if pubsub::is_hub_op(spec) => {
-                    hub_ops.push((out.len(), *spec, &whole[..]))
+                    hub_ops.push(QueuedHubOp { offset: out.len(), spec, whole, is_of_script: false })
                 }
                 Step::Connection(whole) => {
                     decoder.decode(whole).expect("it was decoded before");

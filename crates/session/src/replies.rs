@@ -51,7 +51,15 @@ pub enum Answer<'a> {
     Shared(Vec<Bytes>),
 }
 
-impl Answer<'_> {
+impl<'a> Answer<'a> {
+    /// Divides a large reply, so that a slow client frees its memory while it reads, and not only at the end.
+    pub fn in_parts(reply: &'a [u8]) -> Self {
+        if reply.len() <= crate::BULK_BYTES || reply.starts_with(b"-") {
+            return Self::Copied(reply);
+        }
+        Self::Shared(reply.chunks(crate::BULK_BYTES).map(Bytes::copy_from_slice).collect())
+    }
+
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Copied(bytes) => bytes.len(),

@@ -117,8 +117,6 @@ pub(crate) enum Pending {
     /// The number of users that an ACL DELUSER deletes.
     Deletion(usize),
     Audit(Box<audit::Audit>),
-    /// A piece of the command in `Session::divided`.
-    Piece,
 }
 
 /// Work that must be done before anything more is decoded. Its ticket is already reserved, so the session's limits do
@@ -159,6 +157,8 @@ pub(crate) enum Handed {
     Pending(Ticket),
     /// Like `Pending`, for one that the host has had before.
     Again(Ticket),
+    /// In `Session::divided`, with its last piece in the input.
+    Large(Ticket, &'static CommandSpec),
     /// In the batch.
     Entry { index: usize, wants_version: bool },
     /// In the batch, as the entries that are joined under this ticket.

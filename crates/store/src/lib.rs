@@ -54,8 +54,8 @@ mod tree;
 mod types;
 
 pub use apply::{ApplyContext, ExpiredKey, ReadContext};
-pub use commands::restored_len;
 pub use commands::stream::parse_stream_id;
+pub use commands::{check_element, restored_len};
 pub use effects::EffectLog;
 pub use error::Limit;
 pub use eviction::clock::HandMove;

@@ -18,6 +18,7 @@
 //! | `Renew` | a write without a session | attempts (16 each) |
 //! | `Announce` | a read | see `long_holds.rs` |
 //! | `Share` | a `Hold` | those of `Hold`, with 4 added to "may wait", and a seed (8) and commands in place of the slots |
+//! | `Stage` | a `Hold` | those of `Hold`, with 8 in place of "may wait", and a position (4) and writes in place of the slots |
 //! | `Order` | a write without a session | attempt (16), index (8), moment (8), [`Decision`] |
 //! | `RunShared` | a write without a session | [batches](OrderedBatch) (24 each) |
 
@@ -69,6 +70,8 @@ const MAY_WAIT: u8 = 1;
 const HAS_NAMES: u8 = 2;
 /// The flag of a `Hold` that has commands in place of slots.
 const HAS_COMMANDS: u8 = 4;
+/// The flag of a `Hold` that has a piece in place of slots.
+const HAS_PIECE: u8 = 8;
 
 /// Identifies one attempt of a transaction. A transaction that starts again gets a new id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -219,6 +222,21 @@ pub enum Step<'a> {
         /// This partition's commands, encoded as in an EXEC. The home may have none.
         commands: &'a [u8],
     },
+    /// Leaves a piece of a very large write, for the `Commit` or `Run` whose writes are [the pieces](Writes::PIECES).
+    Stage {
+        /// The attempt.
+        id: AttemptId,
+        /// The partition that logs the attempt's decision.
+        home: PartitionId,
+        /// The home's fence, as the proxy knew it when the attempt began. `u64::MAX` for any other partition.
+        known_fence: u64,
+        /// The logical bytes that the piece may add to this partition.
+        growth: u64,
+        /// The number of the attempt's earlier pieces in this partition.
+        position: u32,
+        /// The commands of the piece.
+        writes: Writes<'a>,
+    },
     /// Like `Commit`, for a batch with shared holds. The answer `Committed` is followed by [`Orders`].
     Order {
         /// The attempt.
@@ -253,7 +271,9 @@ impl<'a> Step<'a> {
     /// The internal command that the step is.
     pub fn command(&self) -> Command {
         match self {
-            Self::Hold { .. } | Self::HoldKeys { .. } | Self::Share { .. } => Command::Hold,
+            Self::Hold { .. } | Self::HoldKeys { .. } | Self::Share { .. } | Self::Stage { .. } => {
+                Command::Hold
+            }
             Self::Try { .. } => Command::Try,
             Self::Commit { .. } => Command::Commit,
             Self::Run { .. } => Command::Run,
@@ -295,6 +315,15 @@ impl<'a> Step<'a> {
                     out.extend_from_slice(&seed.to_le_bytes());
                     out.extend_from_slice(commands);
                 }
+            }
+            Self::Stage { id, home, known_fence, growth, position, writes } => {
+                id.encode(out);
+                out.push(0);
+                out.extend_from_slice(&home.0.to_le_bytes());
+                out.push(HAS_PIECE);
+                out.extend([known_fence, growth].into_iter().flat_map(|field| field.to_le_bytes()));
+                out.extend_from_slice(&position.to_le_bytes());
+                out.extend_from_slice(writes.as_bytes());
             }
             Self::Try { id, seed, options, exec } => {
                 id.encode(out);
@@ -378,6 +407,16 @@ fn decode_hold<'a>(r: &mut Reader<'a>) -> Result<Step<'a>, WireError> {
     let (id, number, home) = (AttemptId::decode(r)?, r.u8()?, PartitionId(r.u16()?));
     let (flags, known_fence, growth) = (r.u8()?, r.u64()?, r.u64()?);
     let may_wait = flags & MAY_WAIT != 0;
+    if flags & HAS_PIECE != 0 {
+        return Ok(Step::Stage {
+            id,
+            home,
+            known_fence,
+            growth,
+            position: r.u32()?,
+            writes: Writes::new(r.rest()),
+        });
+    }
     if flags & HAS_COMMANDS != 0 {
         let (seed, commands) = (r.u64()?, r.rest());
         return Ok(Step::Share { id, number, home, may_wait, known_fence, growth, seed, commands });
@@ -432,6 +471,7 @@ mod tests {
             },
             Step::Try { id, seed: 1, options: TryOptions::new(5, 2, 3).keeping_writes(true), exec: b"exec" },
             Step::Commit { id, index: 6, writes, decision },
+            Step::Stage { id, home: PartitionId(3), known_fence: 4, growth: 5, position: 6, writes },
             Step::Run { id, writes },
             Step::Release { id, number: ALL_HOLDS },
             Step::Resolve { id },

@@ -243,6 +243,10 @@ messages! {
         11 Offer { partition: u16, id: u64 }
         /// A keyspace event for the subscriptions `ids`, with its log index and its position within that entry.
         12 Event { partition: u16, index: u64, number: u64, ids: Numbers<'a>, channel: &'a [u8], payload: &'a [u8] }
+        /// Precedes an `Event` whose write has a [stamp](crate::stamp).
+        60 Ranked { partition: u16, id: u64, rank: u32 }
+        /// The partition has sent all events of this encoded stamp's id.
+        61 Announced { partition: u16, stamp: &'a [u8] }
         /// All subscribed keyspace events up to this log index have been sent.
         30 Told { partition: u16, index: u64 }
         /// Follows [`HubEvent::LeaderTerm`] if keyspace events are enabled. This leader sends no events up to this log
@@ -287,6 +291,8 @@ impl HubEvent<'_> {
             | Self::Entered { partition, .. }
             | Self::Offer { partition, .. }
             | Self::Event { partition, .. }
+            | Self::Ranked { partition, .. }
+            | Self::Announced { partition, .. }
             | Self::Told { partition, .. }
             | Self::Untold { partition, .. }
             | Self::Prefixed { partition, .. }

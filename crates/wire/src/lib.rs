@@ -55,6 +55,7 @@ pub mod script;
 pub mod secret;
 mod sequence_numbers;
 pub mod settings;
+pub mod stamp;
 pub mod transaction;
 pub mod usage;
 mod version;

@@ -316,7 +316,9 @@ const IMPORT_MARK: u32 = 63 << 24;
 /// The bit of the count of arguments that marks a script which is followed by the rights of its user, or a flush
 /// which is followed by its [time](crate::flush).
 const HAS_RIGHTS: u32 = 1 << 23;
-const ARGC_BITS: u32 = !(MAY_CROSS_SLOTS | ACCEPTABLE | IMPORT_MARK | HAS_RIGHTS);
+/// The bit of the count of arguments that marks a write whose arguments are followed by a [stamp](crate::stamp).
+const HAS_STAMP: u32 = 1 << 22;
+const ARGC_BITS: u32 = !(MAY_CROSS_SLOTS | ACCEPTABLE | IMPORT_MARK | HAS_RIGHTS | HAS_STAMP);
 /// Position of the database in the protocol byte, from level 5 on.
 const DATABASE_SHIFT: u8 = 2;
 const DATABASE_BITS: u8 = (DATABASES - 1) << DATABASE_SHIFT;
@@ -500,6 +502,24 @@ impl<'a> CommandBody<'a> {
         (self.argc & HAS_RIGHTS != 0).then(|| rights_at_end(self.args))
     }
 
+    /// Puts an encoded [stamp](crate::stamp) behind the arguments of an encoded write, unless it has one.
+    #[cold]
+    pub fn add_stamp(command: &mut Vec<u8>, stamp: &[u8]) {
+        let Some(body) = CommandBody::decode(command).ok().filter(|body| body.stamp().is_none()) else {
+            return;
+        };
+        let end = command.len() - body.rights().map_or(0, |rights| rights.len() + 4);
+        command[ARGC_TOP_AT - 1] |= HAS_STAMP.to_le_bytes()[2];
+        command.splice(end..end, (stamp.len() as u32).to_le_bytes().into_iter().chain(stamp.iter().copied()));
+    }
+
+    /// The encoded [stamp](Self::add_stamp) of a write.
+    #[inline]
+    pub fn stamp(&self) -> Option<&'a [u8]> {
+        let with_stamp = || Self { argc: (self.argc & ARGC_BITS) + 1, ..*self };
+        (self.argc & HAS_STAMP != 0).then(|| with_stamp().each_arg().nth(self.args_len()))?
+    }
+
     /// Sets the database of an encoded command, which must still be 0.
     #[inline]
     pub fn mark_database(body: &mut [u8], database: u8) {
@@ -570,14 +590,15 @@ impl<'a> CommandBody<'a> {
         for _ in 0..self.argc & ARGC_BITS {
             args.push(r.bytes()?);
         }
-        if r.is_empty() || self.has_rights_of(r.rest().len()) { Ok(args) } else { Err(r.malformed()) }
+        if r.is_empty() || self.has_trailers_of(r.rest().len()) { Ok(args) } else { Err(r.malformed()) }
     }
 
-    /// Whether a script's rights or a flush's time, with their length, take these last bytes.
+    /// Whether a stamp, and a script's rights or a flush's time, take these last bytes with their lengths.
     #[cold]
-    fn has_rights_of(&self, bytes: usize) -> bool {
-        (is_script(self.command) || crate::flush::FlushTime::is_carried_by(self.command))
-            && self.rights().is_some_and(|rights| rights.len() + 4 == bytes)
+    fn has_trailers_of(&self, bytes: usize) -> bool {
+        let may_have_rights = is_script(self.command) || crate::flush::FlushTime::is_carried_by(self.command);
+        let trailers = self.stamp().into_iter().chain(self.rights().filter(|_| may_have_rights));
+        trailers.map(|trailer| trailer.len() + 4).sum::<usize>() == bytes
     }
 }
 

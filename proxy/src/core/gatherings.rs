@@ -5,11 +5,10 @@ use super::{Client, Proxy};
 use crate::gather::{Gather, Join};
 use crate::scan::{Scan, ScanStep};
 use crate::upstream::Origin;
-use bytes::Bytes;
 use ringfort_resp::reply;
 use ringfort_session::clients::{ClientMemory, SMALL_REPLY_BYTES};
 use ringfort_session::slab::Slab;
-use ringfort_session::{Answer, BULK_BYTES, ClientCommand, Freshness, Host as _, ReplyRoom as _, Ticket};
+use ringfort_session::{Answer, ClientCommand, Freshness, Host as _, ReplyRoom as _, Ticket};
 
 /// A split command that is waiting for the replies to its parts.
 #[derive(Debug)]
@@ -116,7 +115,7 @@ impl Proxy {
             }
             _ => Freshness::Torn,
         };
-        self.answer_read(client, ticket, answer_in_pieces(joined), freshness);
+        self.answer_read(client, ticket, Answer::in_parts(joined), freshness);
     }
 
     /// Removes a gathering. Further replies to its parts are dropped.
@@ -125,12 +124,4 @@ impl Proxy {
         gathering.count(0, &mut self.clients);
         Some(gathering)
     }
-}
-
-/// Divides a large reply, so that a slow client frees its memory while it reads, and not only at the end.
-pub(super) fn answer_in_pieces(reply: &[u8]) -> Answer<'_> {
-    if reply.len() <= BULK_BYTES || reply.starts_with(b"-") {
-        return Answer::Copied(reply);
-    }
-    Answer::Shared(reply.chunks(BULK_BYTES).map(Bytes::copy_from_slice).collect())
 }

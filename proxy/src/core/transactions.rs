@@ -1,12 +1,11 @@
 //! Connects a proxy worker to the [coordinator](crate::transaction) of its distributed transactions.
 
 use super::Proxy;
-use super::gatherings::answer_in_pieces;
 use crate::transaction::StepOrigin;
 use ringfort_resp::Command;
 use ringfort_session::hub::HUB_CLIENT;
 use ringfort_session::link::LinkId;
-use ringfort_session::{Host as _, OwnedCommand, Ticket};
+use ringfort_session::{Answer, Host as _, OwnedCommand, Ticket};
 use ringfort_wire::distributed::HoldReport;
 use ringfort_wire::request::CommandBody;
 
@@ -93,7 +92,7 @@ impl Proxy {
         }
         self.coordinator.output.requests = requests;
         for (client, ticket, reply) in core::mem::take(&mut self.coordinator.output.replies) {
-            self.answer(client, ticket, answer_in_pieces(&reply));
+            self.answer(client, ticket, Answer::in_parts(&reply));
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::lane::LastWrites;
 use crate::scan::Scan;
 use crate::upstream::Upstream;
 use ringfort_session::clients::ClientMemory;
-use ringfort_session::{OwnedCommand, PendingReads, meta_requests};
+use ringfort_session::{OwnedCommand, PendingReads, Slots, meta_requests};
 
 /// Interval between checks for idle clients and unused buffers, in µs.
 const IDLE_CHECK_US: u64 = 1_000_000;
@@ -205,13 +205,19 @@ impl Proxy {
         client.run_keys_max = client.run_keys_max.max(RUN_KEYS_MIN);
         client.forget_answered_writes();
         self.upstream.import_mark = client.session.import_mark();
+        // Writes that may overtake each other have no order to keep.
+        let is_stamped = self.upstream.needs_stamps && client.session.is_ordered();
         while !client.is_blocked
             && !client.is_held
             && let Some(command) = client.session.next(&self.upstream)
         {
             self.turn_args += command.args.len();
             if command.is_distributed(&self.upstream) {
-                let command = OwnedCommand::copy(&command);
+                let (is_large, ticket, mut command) =
+                    (command.is_large(), command.ticket, OwnedCommand::copy(&command));
+                if is_large {
+                    command.divide(client.session.take_pieces(ticket));
+                }
                 // Partitions take all writes of an attempt for those of one client, which matters to these two.
                 let may_join = self.upstream.import_mark == 0 && !client.session.is_no_loop();
                 if let Some(map) = ringfort_session::Host::map(&self.upstream) {
@@ -238,6 +244,8 @@ impl Proxy {
                 client.session.return_command();
                 client.is_held = true;
                 break;
+            } else if is_stamped && matches!(command.slots, Slots::One(_)) && !command.is_acceptable() {
+                self.upstream.stamp = Some(self.coordinator.stamp_of_write(id, self.upstream.now_us()));
             }
             let full = self.upstream.submit(
                 id,

@@ -6,6 +6,8 @@
 //!
 //! **Shared holds** are taken in the same way. Their other steps are in [`shared`].
 //!
+//! **A very large write** first leaves its pieces in the partitions; see [`staged`].
+//!
 //! **Further holds.** An [interactive](super::interactive) transaction may meet more slots while it executes. It waits for
 //! those only if they are in one partition above all others. Otherwise a busy slot makes it start again.
 //!
@@ -17,6 +19,7 @@ mod execution;
 mod moment;
 mod sequence_numbers;
 mod shared;
+mod staged;
 
 pub(super) use sequence_numbers::{Publisher, Publishers};
 
@@ -79,6 +82,8 @@ pub(super) enum End {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
+    /// Sends the pieces of a very large write.
+    Staging,
     /// Takes the holds of the plan.
     Holding,
     /// Tries a batch.
@@ -124,7 +129,9 @@ struct PartProgress {
     writes: Vec<u8>,
     /// The slot for which the last `Hold` that could not wait was busy.
     busy_slot: Option<Slot>,
-    /// Whether the replies of a shared hold are still to come.
+    /// The number of pieces that were sent there.
+    pieces: u32,
+    /// Whether the replies of a shared hold or of pieces are still to come.
     lacks_replies: bool,
     /// Whether they have come, and the partition still has them.
     keeps_replies: bool,
@@ -139,6 +146,7 @@ impl PartProgress {
             replies: Vec::new(),
             writes: Vec::new(),
             busy_slot: None,
+            pieces: 0,
             lacks_replies: false,
             keeps_replies: false,
         }
@@ -158,6 +166,8 @@ pub(super) struct Attempt {
     round_us: u64,
     phase: Phase,
     is_shared: bool,
+    /// The elements of a very large write that were sent; 0 for any other transaction.
+    staged_elements: usize,
     /// What the home has answered to `Order`.
     orders: Vec<u8>,
     /// Whether the reply of a batch with shared holds has been taken.
@@ -192,13 +202,15 @@ pub(super) struct Attempt {
     /// The members that wait for sequence numbers, each with its sequences.
     publishers: Vec<(usize, Vec<Sequence>)>,
     replies_bytes: usize,
+    /// Most bytes of the answers to one request of an execution.
+    replies_bytes_max: usize,
     writes_bytes: usize,
     /// The transaction's reply, once it is known.
     reply: Vec<u8>,
 }
 
 impl Attempt {
-    /// Starts an attempt, and asks for its first holds. An attempt that needs none must be [resumed](Self::resume).
+    /// Starts an attempt, and asks for its first holds. An attempt that asks for none must be [resumed](Self::resume).
     pub(super) fn start(
         id: AttemptId,
         seed: u64,
@@ -214,7 +226,8 @@ impl Attempt {
             started_us: now_us,
             answered_us: now_us,
             round_us: now_us,
-            phase: Phase::Holding,
+            phase: if plan.is_staged() { Phase::Staging } else { Phase::Holding },
+            staged_elements: 0,
             is_shared: plan.is_shared,
             orders: Vec::new(),
             has_replied: false,
@@ -234,10 +247,15 @@ impl Attempt {
             moment: AttemptMoment::default(),
             publishers: Vec::new(),
             replies_bytes: 0,
+            replies_bytes_max: plan
+                .pieces()
+                .map_or(REPLIES_BYTES_MAX, |_| ringfort_session::COMMAND_BYTES_MAX),
             writes_bytes: 0,
             reply: Vec::new(),
         };
-        attempt.take_holds(plan, out);
+        if attempt.phase == Phase::Holding {
+            attempt.take_holds(plan, out);
+        }
         attempt
     }
 
@@ -332,11 +350,15 @@ impl Attempt {
 
     /// The reply of an attempt that has sent its `Commit`.
     pub(super) fn into_reply(mut self, plan: &Plan) -> Vec<u8> {
-        if self.is_shared { self.joined_replies(plan) } else { self.reply }
+        if self.is_shared || self.is_staged() { self.joined_replies(plan) } else { self.reply }
+    }
+
+    fn is_staged(&self) -> bool {
+        self.staged_elements != 0
     }
 
     pub(super) fn has_sent_large_commit(&self) -> bool {
-        self.has_sent_commit() && self.writes_bytes >= LARGE_COMMIT_BYTES
+        self.has_sent_commit() && (self.writes_bytes >= LARGE_COMMIT_BYTES || self.is_staged())
     }
 
     /// Whether a `Commit` or `Run` must be [sent again](Self::send_refused).
@@ -344,11 +366,11 @@ impl Attempt {
         self.parts.iter().any(|part| part.state == State::Refused)
     }
 
-    /// The partitions in which the attempt may have a hold, granted or waiting.
+    /// The partitions in which the attempt may have a hold, granted or waiting, or pieces.
     pub(super) fn partitions_with_holds(&self) -> impl Iterator<Item = PartitionId> {
         self.parts
             .iter()
-            .filter(|part| !matches!(part.state, State::Free | State::Busy))
+            .filter(|part| part.pieces != 0 || !matches!(part.state, State::Free | State::Busy))
             .map(|part| part.partition)
     }
 
@@ -381,17 +403,21 @@ impl Attempt {
             return None;
         }
         let answered = match self.phase {
+            Phase::Staging if answer == Some(StepAnswer::Done) => Ok(State::Free),
             Phase::Holding if self.is_shared => self.share_answered(i, bytes, plan),
-            Phase::Holding => self.hold_answered(i, answer),
+            Phase::Staging | Phase::Holding => self.hold_answered(i, answer),
             // A busy part stays `Asked`, so that an earlier hold in its partition is released.
             Phase::HoldingFurther if matches!(answer, Some(StepAnswer::Busy(_))) => Err(End::Again),
             Phase::HoldingFurther => self.hold_answered(i, answer),
+            Phase::Trying if self.is_staged() => self.piece_tried(i, answer),
             Phase::Trying => self.try_answered(i, answer, plan),
             Phase::Executing => self.keep_answer(i, bytes),
             Phase::Sequencing => self.sequence_numbers_answered(i, bytes),
             Phase::Committing | Phase::Running | Phase::Confirming => match answer {
                 Some(StepAnswer::Done) if self.phase == Phase::Running => Ok(State::Free),
-                Some(StepAnswer::Tried { reply, .. }) if self.phase == Phase::Running && self.is_shared => {
+                Some(StepAnswer::Tried { reply, .. })
+                    if self.phase == Phase::Running && (self.is_shared || self.is_staged()) =>
+                {
                     self.keep_replies(i, reply);
                     Ok(State::Free)
                 }
@@ -500,6 +526,7 @@ impl Attempt {
     /// Goes on once every step that was sent is answered.
     fn advance(&mut self, environment: &Environment, plan: &mut Plan, out: &mut Output) -> Option<End> {
         match self.phase {
+            Phase::Staging => return self.stage(environment, plan, out),
             Phase::Holding if self.parts.iter().any(|part| part.state != State::Held) => {
                 self.take_holds(plan, out)
             }
@@ -515,6 +542,10 @@ impl Attempt {
             Phase::Holding | Phase::HoldingFurther | Phase::Executing => {
                 let answers = self.take_answers();
                 return self.resume(answers, environment, plan, out);
+            }
+            Phase::Trying if self.is_staged() => self.begin_phase(Phase::Committing, 0..1, plan, out),
+            Phase::Committing if self.is_staged() => {
+                self.begin_phase(Phase::Running, 0..self.parts.len(), plan, out)
             }
             Phase::Trying if self.needs_room => return Some(End::Again),
             Phase::Trying => {
@@ -536,6 +567,9 @@ impl Attempt {
             }
             Phase::Running if environment.may_lose_home() => {
                 self.begin_phase(Phase::Confirming, 0..1, plan, out)
+            }
+            Phase::Running | Phase::Confirming if self.is_staged() => {
+                return Some(self.end_with_kept_replies(plan));
             }
             Phase::Committing | Phase::Running | Phase::Confirming => {
                 let decision_bytes = self.writes_bytes - self.parts[0].writes.len();
@@ -620,7 +654,12 @@ impl Attempt {
         let (id, part, writes) = (self.id, &self.parts[i], Writes::new(&self.parts[i].writes));
         let mut send = |step: Step<'_>| out.send(id.number(), part.partition, &step);
         match self.phase {
-            Phase::Holding | Phase::HoldingFurther | Phase::Trying | Phase::Executing | Phase::Sequencing => {
+            Phase::Staging
+            | Phase::Holding
+            | Phase::HoldingFurther
+            | Phase::Trying
+            | Phase::Executing
+            | Phase::Sequencing => {
                 let (seed, exec) = (self.seed.wrapping_add(i as u64), &plan.exec_of(&plan.parts[i]));
                 send(Step::Try {
                     id,

@@ -25,10 +25,11 @@ use super::plan::Plan;
 use super::{Coordinator, Transaction, sharing};
 use crate::limits::Limits;
 use member::{Kind, Member};
-use ringfort_resp::reply;
+use ringfort_resp::{level, reply};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_session::OwnedCommand;
 use ringfort_wire::ClusterMap;
+use std::sync::Arc;
 
 /// Least age from which a group dissolves if it still waits for holds or runs scripts, in µs. It may be behind a long script, or
 /// contain one, and most of its members have nothing to do with that.
@@ -39,18 +40,25 @@ const ATTEMPTS_MAX: u8 = 4;
 impl Coordinator {
     pub(crate) fn set_limits(&mut self, limits: &Limits) {
         self.groups.set_limits(limits);
+        self.environment.has_tiny_pieces = limits.has_tiny_pieces;
     }
 
     /// Queues a client's EXEC, script or command that needs several slots. The client must have no other unanswered one.
     pub(crate) fn submit(
         &mut self,
         client: u64,
-        command: OwnedCommand,
+        mut command: OwnedCommand,
         may_join: bool,
         map: &ClusterMap,
         now_us: u64,
     ) {
         self.follow_map(map);
+        if self.environment.has_tiny_pieces
+            && map.feature_level >= level::SHARED_HOLDS
+            && command.pieces().is_none()
+        {
+            command.divide(None);
+        }
         let mut member = Member::new(client, command, may_join);
         member.is_shared &= sharing::is_possible(map) && !self.sharing.expects_refusal(&member.slots, now_us);
         self.arrivals.add(&member);
@@ -80,10 +88,15 @@ impl Coordinator {
         };
         let started = self.groups.start(map.partitions, now_us, needs_suspect);
         for client in started {
-            let members = self.groups.members_mut(client);
+            let clients: Vec<_> =
+                self.groups.members_mut(client).iter().map(|member| member.client).collect();
+            let (stamper, members) = (self.stamper(&clients, &map), self.groups.members_mut(client));
             let Some(owned) = member::join(members) else { continue };
             let command = owned.command();
-            let mut plan = Plan::of(&command, &map);
+            let mut plan = match owned.pieces() {
+                Some(_) => Plan::of_owned(Arc::clone(&owned), false, stamper, &map),
+                None => Plan::of(&command, stamper, &map),
+            };
             plan.is_shared = members[0].is_shared && plan.interactive_command().is_none();
             if members.len() > 1 {
                 plan.strategy.members = members.iter().map(|member| member.commands).collect();
@@ -181,6 +194,13 @@ impl Coordinator {
                 transaction.plan.sequenced(0, reply),
             ));
             answered = 1;
+        }
+        if let Some(stamper) =
+            transaction.plan.strategy.stamper.as_ref().filter(|_| transaction.plan.is_announced)
+        {
+            for (client, ..) in self.output.replies.iter().rev().take(answered) {
+                self.last_stamps.set(*client, stamper.id, self.environment.now_us);
+            }
         }
         (0..answered).for_each(|_| self.observer.committed());
         self.groups.end(transaction.client, answered);

@@ -17,6 +17,7 @@ mod copied_keys;
 mod databases;
 mod exec;
 mod moves;
+mod pieces;
 mod runs;
 mod script;
 mod sort;
@@ -24,6 +25,7 @@ mod writes;
 
 use super::attempt::Publishers;
 use super::plan::Needs;
+use super::stamps::Stamper;
 use bodies::Bodies;
 use context::Context;
 use core::pin::Pin;
@@ -166,6 +168,8 @@ pub(super) struct Strategy {
     pub(super) publishers: Publishers,
     /// Whether the transaction only joins commands of pipelines, which their sessions can send again one by one.
     pub(super) is_of_pipelines: bool,
+    /// `None` unless the writes need stamps.
+    pub(super) stamper: Option<Stamper>,
 }
 
 /// What an execution starts with.
@@ -230,6 +234,7 @@ async fn execute(start: Start, exchange: Arc<Mutex<Exchange>>) -> Result<Outcome
     let owned = Arc::clone(&start.command);
     let (command, mut context) = (owned.command(), Context::new(start, exchange));
     let mut reply = match command.spec.command {
+        _ if let Some(pieces) = owned.pieces() => pieces::read(&mut context, &command, pieces).await,
         Command::Exec => exec::execute(&mut context, &command).await,
         name if name.is_script() => runs::execute(&mut context, &command).await,
         _ => commands::execute(&mut context, &command).await,

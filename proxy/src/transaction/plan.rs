@@ -8,14 +8,15 @@ mod keys;
 
 pub(super) use keys::{is_about_all_keys, key_slots, needs_all_databases, slot_of_pattern, sorts_over_slots};
 
-use super::interactive::Strategy;
+use super::interactive::{Pace, Strategy};
+use super::stamps::Stamper;
 use crate::route;
 use batch::{Parts, Source};
 use keys::may_grow;
 use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::{Command, DISCARDED, ErrorClass, Protocol, ReplyWriter, discard_cause};
 use ringfort_ring::{PartitionCount, PartitionId, SLOTS, Slot, UNSHARDED_DATABASES};
-use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands, encode_command};
+use ringfort_session::{ClientCommand, OwnedCommand, Pieces, QueuedCommands, encode_command};
 use ringfort_wire::carried::reports;
 use ringfort_wire::distributed::{ARG_BYTES, HoldName, WRITES_BYTES_MAX, WriteSource, Writes};
 use ringfort_wire::frame::put_bytes;
@@ -38,6 +39,8 @@ const HOLD_GROWTH_BYTES: u64 = 256;
 
 /// Most bytes that a write adds to the keys and values of a part of a plain command: its header, and the options of MSETEX.
 const PART_BYTES_MAX: usize = 256;
+/// Bytes of writes that are allowed for stamps: a rank for each key of the largest command.
+const STAMPS_BYTES_MAX: usize = 5 << 20;
 /// Most bytes of a batch without scripts that can become interactive if its replies are large.
 const INTERACTIVE_BATCH_BYTES_MAX: usize = 1 << 20;
 
@@ -76,6 +79,8 @@ pub(super) struct Plan {
     /// Whether the present attempt shares them under a home of its own, which was chosen for want of contention.
     pub(super) may_change_home: bool,
     pub(super) strategy: Strategy,
+    /// Whether the partitions of the last attempt announce its stamp.
+    pub(super) is_announced: bool,
     /// The logical bytes that every hold announces at least.
     pub(super) growth_min: u64,
     /// The slots that the present attempt has needed besides those of `parts`.
@@ -99,20 +104,29 @@ pub(super) struct Part {
     pub(super) growth: u64,
     /// The logical bytes that its writes add if they store their arguments and replace nothing.
     written_bytes: u64,
+    /// Whether one of its commands is a write.
+    pub(super) has_writes: bool,
     watched_keys: Vec<u8>,
     commands: Vec<u8>,
 }
 
 impl Plan {
     /// Plans an EXEC, a script or any other command.
-    pub(super) fn of(command: &ClientCommand<'_>, map: &ClusterMap) -> Self {
+    pub(super) fn of(command: &ClientCommand<'_>, stamper: Option<Stamper>, map: &ClusterMap) -> Self {
         match as_batch(command) {
-            Some(exec) => Self::of_owned(Arc::new(exec), true, map),
-            None => Self::of_owned(Arc::new(OwnedCommand::copy(command)), false, map),
+            Some(exec) => Self::of_owned(Arc::new(exec), true, stamper, map),
+            None => Self::of_owned(Arc::new(OwnedCommand::copy(command)), false, stamper, map),
         }
     }
 
-    fn of_owned(owned: Arc<OwnedCommand>, is_plain: bool, map: &ClusterMap) -> Self {
+    pub(super) fn of_owned(
+        owned: Arc<OwnedCommand>,
+        is_plain: bool,
+        stamper: Option<Stamper>,
+        map: &ClusterMap,
+    ) -> Self {
+        // Scripts that run at the same time would mix their ranks.
+        let pace = if stamper.is_some() { Pace::Deferring } else { Pace::default() };
         let command = &owned.command();
         let mut plan = Self {
             protocol: command.protocol,
@@ -124,10 +138,16 @@ impl Plan {
             command: Arc::clone(&owned),
             is_plain,
             may_become_interactive: false,
-            strategy: Strategy { is_of_pipelines: command.is_batch() && !is_plain, ..Strategy::default() },
+            strategy: Strategy {
+                is_of_pipelines: command.is_batch() && !is_plain,
+                pace,
+                stamper,
+                ..Strategy::default()
+            },
             is_interactive: command.spec.command != Command::Exec,
             is_shared: false,
             may_change_home: false,
+            is_announced: false,
             growth_min: 0,
             met_slots: Vec::new(),
             needs: Needs::default(),
@@ -135,7 +155,8 @@ impl Plan {
             sequence_numbers: OrderedMap::new(),
         };
         let has_scripts = if plan.is_interactive {
-            plan.met_slots.extend(key_slots(command));
+            plan.met_slots
+                .extend(key_slots(command).chain(owned.pieces().into_iter().flat_map(Pieces::slots)));
             if is_about_all_keys(command) && !needs_all_databases(command) {
                 plan.meet((0..SLOTS).map(Slot));
             }
@@ -145,6 +166,12 @@ impl Plan {
             plan.divide(command)
         };
         plan.adopt_met_slots();
+        if plan.is_staged() {
+            plan.is_interactive = false;
+            return plan;
+        }
+        // The writes of a script get stamps only if the proxy executes it.
+        plan.is_interactive |= has_scripts && plan.strategy.stamper.is_some();
         // The session sends the scripts of a single slot to their partition first, so these scripts have crossed slots.
         plan.is_interactive |=
             has_scripts && plan.parts.iter().map(|part| part.slots.len()).sum::<usize>() <= 1;
@@ -162,7 +189,7 @@ impl Plan {
         let mut plan = Self {
             strategy: self.strategy.clone(),
             is_shared: self.is_shared,
-            ..Self::of_owned(Arc::clone(&self.command), self.is_plain, map)
+            ..Self::of_owned(Arc::clone(&self.command), self.is_plain, self.strategy.stamper.clone(), map)
         };
         if self.is_interactive {
             plan.meet(self.parts.iter().flat_map(|part| &part.slots).chain(&self.met_slots).copied());
@@ -208,6 +235,21 @@ impl Plan {
         self.parts.iter_mut().for_each(|part| part.names = Vec::new());
     }
 
+    /// The pieces of a very large command.
+    pub(super) fn pieces(&self) -> Option<&Pieces> {
+        self.command.pieces()
+    }
+
+    /// Whether the transaction is a very large write, whose pieces are staged before it takes its holds.
+    pub(super) fn is_staged(&self) -> bool {
+        self.pieces().is_some() && self.command.command().spec.is_write
+    }
+
+    /// The client's command.
+    pub(super) fn command(&self) -> &Arc<OwnedCommand> {
+        &self.command
+    }
+
     /// The command of an interactive transaction; `None` for a batch.
     pub(super) fn interactive_command(&self) -> Option<&Arc<OwnedCommand>> {
         self.is_interactive.then_some(&self.command)
@@ -215,7 +257,8 @@ impl Plan {
 
     /// Most bytes of the transaction's encoded writes. The parts of the largest plain command are a little larger than it is.
     pub(super) fn writes_bytes_max(&self) -> usize {
-        WRITES_BYTES_MAX + if self.is_plain { PART_BYTES_MAX * self.parts.len() } else { 0 }
+        let stamps = self.strategy.stamper.as_ref().map_or(0, |_| STAMPS_BYTES_MAX);
+        WRITES_BYTES_MAX + stamps + if self.is_plain { PART_BYTES_MAX * self.parts.len() } else { 0 }
     }
 
     /// Whether the transaction is a commit [group](super::group) of several members.
@@ -371,6 +414,7 @@ impl Part {
             names: Vec::new(),
             growth: 0,
             written_bytes: 0,
+            has_writes: false,
             watched_keys: Vec::new(),
             commands: Vec::new(),
         }
@@ -379,10 +423,18 @@ impl Part {
     /// Adds the encoding of `command`, or of this partition's share of it.
     fn add(&mut self, command: &ClientCommand<'_>, encoded: &[u8]) {
         put_bytes(&mut self.commands, encoded);
+        self.has_writes |= command.spec.is_write;
         if command.spec.may_need_memory() || command.spec.command.is_script() {
             let args = CommandBody::decode(encoded).map_or(0, |body| body.args_len());
             self.written_bytes += (encoded.len() + ARG_BYTES * args) as u64;
             self.growth = self.written_bytes.min(FIRST_GROWTH_BYTES_MAX);
+        }
+    }
+
+    /// Makes a piece of a very large write the command that is tried, unless there is one.
+    pub(super) fn try_piece(&mut self, piece: &[u8]) {
+        if self.commands.is_empty() {
+            put_bytes(&mut self.commands, piece);
         }
     }
 

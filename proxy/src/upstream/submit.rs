@@ -204,6 +204,7 @@ impl Upstream {
             CommandBody::mark_import(&mut call.body, self.import_mark);
         }
         if command.spec.is_write {
+            self.stamp.take().into_iter().for_each(|stamp| CommandBody::add_stamp(&mut call.body, &stamp));
             self.written_bytes += call.body.len();
             let number = lane.push_client_write(call, sender.last_writes.get(p) == 0);
             sender.last_writes.insert(p, number);

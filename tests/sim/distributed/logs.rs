@@ -282,6 +282,10 @@ impl Logs {
                         ids.extend(self.follow_step(p, &run, None, &mut granted)?);
                     }
                 }
+                // The answer to a `Run` of pieces comes once they have run.
+                (Some(Command::Run), None) => {
+                    ids.extend(self.follow_step(p, &Step::decode(op.body).unwrap(), None, &mut granted)?)
+                }
                 (Some(_), Some(answer)) => {
                     let step = Step::decode(op.body).unwrap();
                     if let Step::Renew { ids } = &step {

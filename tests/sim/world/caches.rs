@@ -3,6 +3,7 @@
 //! - No client keeps a value for more than a second after a later write was acknowledged.
 //! - No subscriber is notified twice that a key was set, or that it expired or was evicted.
 //! - A subscriber that stays connected to a proxy misses none of these events.
+//! - Without faults, it gets the events of one pipeline in their order.
 
 use super::local_clients::LocalClient;
 use super::{Event, World};
@@ -21,6 +22,8 @@ const ROLES: [Role; 10] = {
 /// Number of cached keys, and of hash tags for expiring keys.
 const KEYS: usize = 12;
 const TAGS: usize = 4;
+/// Number of keys that a pipeline sets.
+const STEPS: usize = 5;
 /// Maximum number of unanswered commands per connection.
 const DEPTH: usize = 6;
 /// Time that a process gets to catch up after a pause, before its clients' caches are checked.
@@ -69,6 +72,8 @@ struct CachingClient {
     received: OrderedSet<(usize, bool)>,
     /// Number of the first expiring key that was set after this client subscribed.
     first: usize,
+    /// The last step of each pipeline whose event has come.
+    steps: OrderedMap<usize, usize>,
 }
 
 #[derive(Default)]
@@ -76,6 +81,7 @@ pub(super) struct Caches {
     caching_clients: [Option<CachingClient>; ROLES.len()],
     writes: [Vec<Write>; KEYS],
     expiring: Vec<Write>,
+    pipelines: usize,
 }
 
 fn expiring_key(number: usize) -> String {
@@ -159,6 +165,7 @@ impl World {
             cache: OrderedMap::new(),
             received: OrderedSet::new(),
             first: usize::MAX,
+            steps: OrderedMap::new(),
         })
     }
 
@@ -218,6 +225,15 @@ impl World {
                 if let Some(number) = number_in(key, "mortal") {
                     self.report.key_events += 1;
                     visitor.receive(number, !channel.ends_with(b":set"), &self.caches.expiring)?;
+                } else if let Some(number) = number_in(key, "step").filter(|_| channel.ends_with(b":set"))
+                    && visitor.steps.insert(number / STEPS, number).is_some_and(|last| last >= number)
+                    && self.options.is_faultless
+                    && self.options.order_settings().is_empty()
+                {
+                    return Err(format!(
+                        "events: {:?} hears of step {number} after a later one",
+                        visitor.local
+                    ));
                 }
             }
             _ => return Err(format!("caches: an unknown push: {words:?}")),
@@ -246,6 +262,14 @@ impl World {
     }
 
     fn write_cached_keys(&mut self, writer: &mut CachingClient) {
+        if matches!(writer.local, LocalClient::Proxy { .. }) && self.rng.one_in(8) {
+            let first = STEPS * self.caches.pipelines;
+            let sets: Vec<_> =
+                (first..first + STEPS).map(|step| format!("SET step:{step} v PX 200")).collect();
+            self.caches.pipelines += 1;
+            writer.unanswered.extend(sets.iter().map(|_| Asked::Nothing));
+            return self.send_as(writer.local, &sets.join("\r\n"));
+        }
         let (Caches { writes, expiring, .. }, write) =
             (&mut self.caches, Write { sent_us: self.now, ..Write::default() });
         let is_alive =

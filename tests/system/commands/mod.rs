@@ -9,6 +9,7 @@ mod clients;
 mod cross_slot;
 mod databases;
 pub(crate) mod distributed;
+mod event_order;
 mod expiry;
 mod flushes;
 mod functions;

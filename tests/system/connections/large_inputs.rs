@@ -1,6 +1,6 @@
 //! Commands with over a million arguments, and the longest keys.
 
-use crate::support::client::encode;
+use crate::support::client::{Client, encode};
 use crate::support::cluster::Cluster;
 
 const OK: &str = "+OK\r\n";
@@ -15,6 +15,32 @@ fn a_whole_cache_is_cleared_by_one_command() {
         ["DEL"].into_iter().chain(keys.iter().map(String::as_str)).map(str::as_bytes).collect();
     client.send(&[encode(&args), encode(&[b"DBSIZE"])].concat()).expect("sent");
     assert_eq!([client.reply(), client.reply()], [":3\r\n", ":1\r\n"]);
+}
+
+#[test]
+fn a_very_large_command_takes_effect_wholly_or_not_at_all() {
+    let cluster = Cluster::one_node();
+    let value = vec![b'v'; 700_000];
+    for (address, tag) in [(cluster.proxy_address, ""), (cluster.addresses[0].client, "{t}")] {
+        let (mut writer, mut reader) = (Client::connect(address), Client::connect(address));
+        let keys: Vec<_> = (0..100).map(|n| format!("{tag}page:{n}")).collect();
+        let pairs = keys.iter().flat_map(|key| [key.as_bytes(), &value]);
+        let mset: Vec<_> = [&b"MSET"[..]].into_iter().chain(pairs).collect();
+        let exists = format!("EXISTS {}", keys.join(" "));
+
+        let too_long = format!("{tag}{}", "k".repeat((1 << 20) + 1));
+        writer.send(&encode(&[&mset[..], &[too_long.as_bytes(), b"v"]].concat())).expect("sent");
+        assert!(writer.reply().starts_with("-ERR key exceeds"));
+        assert_eq!(reader.call(&exists), ":0\r\n");
+
+        writer.send(&encode(&mset)).expect("sent");
+        let first_change = std::iter::repeat_with(|| reader.call(&exists)).find(|count| count != ":0\r\n");
+        assert_eq!(first_change.unwrap(), ":100\r\n");
+        assert_eq!(writer.reply(), OK);
+    }
+    let keys: Vec<_> = (0..100).map(|n| format!("page:{n}")).collect();
+    let all = cluster.client().call(&format!("MGET {}", keys.join(" ")));
+    assert!(all == format!("*100\r\n{}", format!("$700000\r\n{}\r\n", "v".repeat(700_000)).repeat(100)));
 }
 
 #[test]

@@ -78,7 +78,9 @@ pub(crate) fn large_values_pass_and_too_large_ones_do_not() {
             assert_eq!(call(&[b"GET", key]), whole);
         }
         let too_large = "-ERR the reply is too large; ask for fewer keys at once\r\n";
-        assert_eq!(call(&[b"MGET", b"{t}a", b"{t}b"]), Ok(too_large.to_owned()));
+        let both =
+            if is_by_proxy { whole.clone().map_err(|len| 4 + 2 * len) } else { Ok(too_large.to_owned()) };
+        assert_eq!(call(&[b"MGET", b"{t}a", b"{t}b"]), both);
         let too_long = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n";
         assert_eq!(call(&[b"APPEND", b"{t}a", &large[..2 * MIB]]), Ok(too_long.to_owned()));
         assert!(call(&[b"DEL", b"{t}a", b"{t}b"]).is_ok_and(|reply| reply.starts_with(':')));

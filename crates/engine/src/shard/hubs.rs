@@ -99,6 +99,12 @@ impl Group {
         self.partition_mut().is_some_and(PartitionMachine::take_changes_gap)
     }
 
+    /// Takes the stamps of the entries that are wholly applied.
+    pub(crate) fn take_announced(&mut self) -> Vec<Vec<u8>> {
+        let applied = self.raft().applied_index();
+        self.partition_mut().map(|machine| machine.take_announced(applied)).unwrap_or_default()
+    }
+
     pub(crate) fn take_changes(&mut self) -> Vec<Change> {
         self.partition_mut().map(PartitionMachine::take_changes).unwrap_or_default()
     }

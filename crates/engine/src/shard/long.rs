@@ -34,8 +34,8 @@ const READ_TOO_LONG: &[u8] =
 /// Steps of long work that count as one log byte towards the next snapshot. 64 MiB then correspond to about 10 s.
 const STEPS_PER_LOG_BYTE: u64 = 4;
 
-/// Ticks for which one entry must hold up the backlog before its group counts as stalled.
-const STALLED_TICKS: u64 = 300 / TICK_MS;
+/// How long one entry must hold up the backlog before its group counts as stalled, ms.
+const STALLED_MS: u64 = 300;
 
 /// A group's long-running work.
 #[derive(Debug)]
@@ -111,9 +111,18 @@ impl Long {
         self.backlog.push_back((entry, self.ticks));
     }
 
+    pub(super) fn backlog(&self) -> impl Iterator<Item = &LogEntry> {
+        self.backlog.iter().map(|(entry, _)| entry)
+    }
+
     /// How long the oldest committed entry has waited, ms; 0 if none waits.
     pub(super) fn waited_ms(&self) -> u64 {
         self.backlog.front().map_or(0, |(_, since)| (self.ticks - since) * TICK_MS)
+    }
+
+    /// How long the first entry of the backlog has held up the others, ms; 0 if none waits.
+    pub(super) fn stalled_ms(&self) -> u64 {
+        self.backlog.front().map_or(0, |(_, since)| (self.ticks - since.max(&self.applied_tick)) * TICK_MS)
     }
 
     /// Counts the `steps` that an entry of so many `bytes` has just taken.
@@ -200,8 +209,7 @@ impl Group {
     /// Whether this leader has been at the same entry for so long that nobody can tell when a new write would be answered.
     /// Behind an overdue script it gets BUSY at once.
     pub(crate) fn is_stalled(&self) -> bool {
-        let Long { backlog, ticks, applied_tick, .. } = &self.cx.long;
-        backlog.front().is_some_and(|(_, since)| STALLED_TICKS <= ticks - since.max(applied_tick))
+        self.cx.long.stalled_ms() >= STALLED_MS
             && self.cx.raft.is_leader()
             && self.scripts.overdue(&self.cx).is_none()
     }

@@ -60,6 +60,7 @@ use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::feed::History;
 use ringfort_wire::frame::WireError;
 use ringfort_wire::request::{Args, CommandBody, Status};
+use ringfort_wire::stamp::Stamp;
 use script::{Invocation, Scripts};
 use sequence_numbers::LastNumbers;
 use sessions::{KeptReply, OK, Purpose, Seq, Sessions};
@@ -217,6 +218,24 @@ fn apply_fast_set(
         })
 }
 
+/// Lets the next changes have the stamp of a write, if it has one.
+#[inline(always)]
+fn follow_stamp(store: &mut Store, body: &CommandBody<'_>) {
+    #[cold]
+    fn follow(store: &mut Store, body: &CommandBody<'_>, encoded: &[u8]) -> Option<()> {
+        let (stamp, args) = (Stamp::decode(encoded)?, body.args().ok()?);
+        let keys = Command::from_u16(body.command)?.spec().keys_among(args.len() + 1, |i| args[i - 1]);
+        // A write with one rank may have no key.
+        let keys = keys.map(|i| args[i - 1]).chain([&[][..]]);
+        let ranks = keys.zip(stamp.ranks.iter().copied().map(u32::from_le_bytes));
+        store.set_stamp(stamp.id, ranks, (stamp.parts != 0).then_some(encoded));
+        Some(())
+    }
+    if let Some(encoded) = body.stamp() {
+        follow(store, body, encoded);
+    }
+}
+
 /// Checks all operations of an entry, and returns the body of the last one.
 #[inline(always)]
 fn validate<'a>(entry: &Entry<'a>) -> Result<&'a [u8], WireError> {
@@ -302,6 +321,10 @@ impl PartitionMachine {
 
     pub(super) fn take_changes(&mut self) -> Vec<ringfort_store::Change> {
         self.store.take_changes()
+    }
+
+    pub(super) fn take_announced(&mut self, index: u64) -> Vec<Vec<u8>> {
+        self.store.take_announced(index)
     }
 
     pub(super) fn take_changes_gap(&mut self) -> bool {
@@ -692,6 +715,7 @@ impl PartitionMachine {
                 );
                 self.store.select(body.database());
                 self.store.set_importing(body.is_import());
+                follow_stamp(&mut self.store, &body);
                 let mut writer = ReplyWriter::new(reply, body.protocol);
                 let known = Command::from_u16(body.command);
                 // Go by the log's feature level, not this binary's, so that old and new replicas give the same reply.

@@ -368,7 +368,10 @@ impl<'a> GrowthSum<'a> {
             Some((body, command, args)) => self.add_command(body.database(), command, &args),
             // A transaction's growth counts from its hold on, because its `Run` cannot be refused.
             None if let Ok(
-                Step::Hold { growth, .. } | Step::HoldKeys { growth, .. } | Step::Share { growth, .. },
+                Step::Hold { growth, .. }
+                | Step::HoldKeys { growth, .. }
+                | Step::Share { growth, .. }
+                | Step::Stage { growth, .. },
             ) = Step::decode(op.body) =>
             {
                 self.bytes += growth.min(GROWTH_BYTES_MAX)

@@ -347,6 +347,10 @@ impl Reads {
                 scratch.extend_from_slice(&cx.raft.applied_index().to_le_bytes());
                 (ReadOutcome::Done, None)
             }
+            // Other partitions may have run a batch whose `Order` is not applied here yet.
+            _ if is_backup_request(read.body) && !cx.writes.is_batch_done(cx.writes.foreseen_batch) => {
+                return Attempt::After(cx.writes.foreseen_batch);
+            }
             _ if is_backup_request(read.body) => {
                 Probe::write(machine, cx.incarnation, cx.raft.applied_index(), scratch);
                 (ReadOutcome::Done, None)

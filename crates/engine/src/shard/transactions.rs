@@ -4,6 +4,7 @@
 pub(crate) mod announced;
 mod exhausted;
 pub(crate) mod finisher;
+mod foreseen;
 pub(super) mod overtaking;
 mod tries;
 
@@ -141,6 +142,9 @@ impl Group {
     #[inline(never)]
     pub(super) fn age_transactions(&mut self, ticks: u64, ports: &mut impl Ports) {
         self.transactions.age_tries(&self.cx, ticks, ports);
+        if self.delays_batches() && self.has_inflight() {
+            self.answer_foreseen_orders(ports);
+        }
         let is_leader = self.cx.raft.is_leader();
         if self.transactions.pause.as_mut().is_some_and(|pause| pause.tick(ticks) || !is_leader) {
             self.resume_commits(ports);

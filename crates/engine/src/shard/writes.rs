@@ -42,6 +42,8 @@ pub(super) struct Writes {
     step_bytes: usize,
     /// The number of the first queued batch that may have an [overtaking](super::transactions::overtaking) step.
     pub(super) steps_from_batch: Option<u64>,
+    /// The last batch with a step that was answered before it was applied.
+    pub(super) foreseen_batch: u64,
     /// The error for a `Try` that has writes, while the node accepts none.
     pub(super) refusal: Option<&'static [u8]>,
 }
@@ -60,7 +62,7 @@ pub(super) struct Inflight {
 
 impl Inflight {
     #[inline]
-    fn is_of(&self, entry: &LogEntry) -> bool {
+    pub(super) fn is_of(&self, entry: &LogEntry) -> bool {
         (self.index, self.term) == (entry.index, entry.term)
     }
 }
@@ -163,6 +165,19 @@ impl Group {
         if self.sealing.is_next(&self.cx) {
             return self.sealing.has_work(&self.cx);
         }
+        self.may_propose_any() || self.cx.writes.may_have_overtaking_steps() && self.may_propose_steps()
+    }
+
+    /// Whether the steps that end holds may be proposed although the usual entries in flight wait for a long command.
+    fn may_propose_steps(&self) -> bool {
+        self.delays_batches()
+            && self.cx.writes.inflight.len() < INFLIGHT_FACTOR * self.cx.limits.inflight_entries
+            && self.cx.raft.is_leader()
+            && !self.cx.raft.is_transferring()
+    }
+
+    #[inline]
+    fn may_propose_any(&self) -> bool {
         (!self.cx.writes.queue.is_empty()
             && (!self.expiry.are_writes_held(&self.cx) && !self.memory.delays_writes()
                 || self.cx.writes.may_have_overtaking_steps())
@@ -223,10 +238,9 @@ impl Group {
                 let Some(step) = self.next_seal_entry(ports) else { continue };
                 step
             } else {
-                let Some(next) = self.next_entry(now).or_else(|| self.cx.writes.take_overtaking_steps())
-                else {
-                    return;
-                };
+                let is_usual = !self.cx.writes.may_have_overtaking_steps() || self.may_propose_any();
+                let next = if is_usual { self.next_entry(now) } else { None };
+                let Some(next) = next.or_else(|| self.cx.writes.take_overtaking_steps()) else { return };
                 next
             };
             // The leader puts the time and a random seed into the entry, so that applying it is deterministic.

@@ -13,7 +13,7 @@ use crate::replies::ReplyQueue;
 use crate::session::Handed;
 use crate::{Host, PIPELINE_MAX, Slots, Ticket};
 use ringfort_ordered::OrderedMap;
-use ringfort_resp::ErrorClass;
+use ringfort_resp::{Command, ErrorClass};
 use ringfort_ring::Slot;
 
 /// How often the parts of a read may fail to fit together before it becomes a transaction.
@@ -21,6 +21,8 @@ const TEARS_MAX: u8 = 2;
 /// Least number of reads that a run may have. The limit follows what the last run has got answered, so that a hot key does
 /// not make a long pipeline repeat itself again and again.
 const READS_MIN: usize = 8;
+/// How the errors begin for which an MGET is read again in pieces.
+const TOO_LARGE: &[u8] = b"ERR the reply is too large";
 
 /// What the host has found out about the reply to a read that [asks for its version](crate::ClientCommand::wants_version).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -154,6 +156,13 @@ impl Batch {
         let entry = &mut self.entries[index];
         match freshness {
             _ if is_stale => false,
+            _ if error.is_some_and(|error| error.starts_with(TOO_LARGE))
+                && entry.spec.command == Command::MGet =>
+            {
+                (entry.kind, entry.slots, entry.is_large) = (Kind::Alone, Slots::Many, true);
+                self.repeat_from(index, replies);
+                false
+            }
             Freshness::Quiet => true,
             Freshness::Torn if self.reads.is_atomic => {
                 entry.tears += 1;

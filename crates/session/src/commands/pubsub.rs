@@ -50,7 +50,7 @@ pub(crate) struct Sequenced {
     pub(crate) is_last: bool,
 }
 
-/// Gives the sequence numbers of one run to each of its messages: first those of its scripts, then those queued in MULTI.
+/// Gives the sequence numbers of one run to each of its messages, those of its scripts and those queued in MULTI.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SequenceCounter {
     run: Option<Arc<SequencedRun>>,

@@ -66,8 +66,7 @@ impl ClientCommand<'_> {
         let is_partly_lost = || self.spec.scope == Scope::Split && self.needs_lost_partition(host);
         self.slots == Slots::Many
             && !self.args.wants_version
-            && !is_split(self.spec, self.args, host)
-            && !is_partly_lost()
+            && (self.args.is_large || !is_split(self.spec, self.args, host) && !is_partly_lost())
     }
 
     /// Whether one of the command's keys is in a [lost partition](Host::lost_partitions).

@@ -1,6 +1,6 @@
 //! The commands that treat their last arguments one element after the other, and can therefore be cut into pieces.
 
-use super::join::Join;
+use super::joined::Join;
 use ringfort_resp::commands::is_option;
 use ringfort_resp::{CommandSpec, parse_i64};
 

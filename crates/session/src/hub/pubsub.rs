@@ -7,12 +7,13 @@
 //! - Subscribing: [`subscribed_names`] holds the channels and patterns, and [`subscriptions`] sends their changes to the leaders.
 //! - Publishing: [`publications`] numbers each PUBLISH and retries it until a leader answers.
 //! - The order of commits: [`order`] holds a message back for those of earlier commits, and [`late`] detects one that was overtaken.
-//! - Receiving: [`deliveries`] and [`events`] write to the subscribers; [`unconfirmed`] and [`bursts`] decide when.
+//! - Receiving: [`deliveries`] and [`events`] write to the subscribers; [`event_order`], [`unconfirmed`] and [`bursts`] decide when.
 //! - [`queries`] answers the PUBSUB command.
 
 pub(super) mod bursts;
 pub(super) mod confirmations;
 pub(super) mod deliveries;
+pub(super) mod event_order;
 pub(super) mod events;
 pub(super) mod late;
 pub(super) mod order;

@@ -3,7 +3,7 @@
 
 use crate::client_command::Trailer;
 use crate::dispatch::slots_of;
-use crate::{Args, ClientCommand, Ticket, encode_command};
+use crate::{Args, ClientCommand, Pieces, Ticket, encode_command};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_ring::ImpliedTags;
@@ -48,6 +48,7 @@ pub struct OwnedCommand {
     /// The arguments, as ranges in `bytes`.
     ranges: Vec<Range<usize>>,
     tags: ImpliedTags,
+    pieces: Option<Box<Pieces>>,
 }
 
 impl OwnedCommand {
@@ -68,7 +69,7 @@ impl OwnedCommand {
             args,
             implied_tags: ImpliedTags::NONE,
         };
-        Some(Self { bytes, head, ranges, tags: tags.clone() })
+        Some(Self { bytes, head, ranges, tags: tags.clone(), pieces: None })
     }
 
     /// Makes an EXEC that [is a batch](CommandBody::mark_batch) of encoded `commands`, in place of the command `first`.
@@ -88,7 +89,17 @@ impl OwnedCommand {
             implied_tags: ImpliedTags::NONE,
             ..*command
         };
-        Self { bytes, head, ranges, tags: command.implied_tags.clone() }
+        Self { bytes, head, ranges, tags: command.implied_tags.clone(), pieces: None }
+    }
+
+    /// Lets the command stand for these `pieces`, or else for its own elements in pieces.
+    pub fn divide(&mut self, pieces: Option<Pieces>) {
+        self.pieces = pieces.or_else(|| Pieces::of(&self.command())).map(Box::new);
+    }
+
+    /// What is to be executed in place of the command's own arguments.
+    pub fn pieces(&self) -> Option<&Pieces> {
+        self.pieces.as_deref()
     }
 
     /// Returns the encoding.

@@ -77,6 +77,9 @@ pub(crate) struct Transaction {
     pub(crate) publishes: Option<Publishes>,
     /// The sequence numbers for those commands, once the reply has brought them.
     pub(crate) sequence_counter: SequenceCounter,
+    /// If there are such commands, the messages of the scripts go between them. Each has the place of its script among the
+    /// partition's commands, and is encoded as a client would publish it.
+    pub(crate) script_messages: Vec<(usize, &'static CommandSpec, Vec<u8>)>,
     /// Whether a queued script may publish.
     pub(crate) may_script_publish: bool,
     /// Whether an FCALL is queued.

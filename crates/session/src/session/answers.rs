@@ -134,7 +134,6 @@ impl Session {
             Pending::Script(job) => self.answer_job(ticket, job, answer),
             Pending::Joined(joined) => self.answer_joined(ticket, *joined, &answer),
             Pending::Audit(audit) => self.answer_audited(ticket, *audit, answer),
-            Pending::Piece => self.answer_piece(ticket, &answer.bytes()),
             Pending::Load(_) | Pending::Deletion(_) if answer.bytes().starts_with(b"-") => {
                 self.answer_with(ticket, answer)
             }
@@ -176,11 +175,7 @@ impl Session {
         let asked = self.connection.record_command(spec, whole, args, &mut self.recent_args);
         self.replies.check_set_options(spec, args);
         let ask_slot = self.connection.ask_slot(self.mode, spec, args);
-        let ticket = self.replies.expect_one(CommandInfo { is_silent: self.is_silent, ask_slot, ..asked });
-        if self.divided.is_some() {
-            self.await_piece(ticket);
-        }
-        ticket
+        self.replies.expect_one(CommandInfo { is_silent: self.is_silent, ask_slot, ..asked })
     }
 
     /// Answers a command with an error without executing it, and counts it as rejected.
@@ -194,9 +189,8 @@ impl Session {
             }
             self.notice_refusal(spec, error);
         }
-        if let Some(divided) = self.divided.take() {
-            return self.refuse_piece(&divided, error);
-        }
+        // A refused piece ends its whole command.
+        self.is_silent |= self.divided.take().is_some_and(|divided| divided.is_silent);
         if !self.is_silent {
             let prefix = self.prefix_against_resend(spec, error.as_bytes(), None).unwrap_or_default();
             self.replies.write(self.connection.protocol(), |w| w.error(&[prefix, error].concat()));

@@ -42,6 +42,9 @@ impl Session {
             Next::Exec(ticket) => return Some(Handed::Pending(ticket)),
             Next::Again(ticket) => return Some(Handed::Again(ticket)),
         };
+        if self.divided.is_some() {
+            return Some(self.hand_large(spec));
+        }
         let ticket = self.expect(spec, self.input.last_start());
         if spec.scope == Scope::AllPartitions {
             self.audit_flush(ticket, spec.command);
@@ -89,6 +92,10 @@ impl Session {
             }
             Handed::Pending(ticket) | Handed::Again(ticket) => {
                 self.exec_command(ticket).or_else(|| self.job_command(ticket))
+            }
+            Handed::Large(ticket, spec) => {
+                let args = self.input.args(self.input.last_start(), self.connection.database);
+                Some(self.client_command(ticket, spec, Slots::Many, Args { is_large: true, ..args }))
             }
             Handed::Entry { index, wants_version } => self.entry_command(index, wants_version),
             Handed::Joined(ticket) => self.joined_command(ticket),
@@ -146,7 +153,7 @@ impl Session {
         self.input.seek(self.input.last_start());
         self.next_command.mark_returned();
         // The command gets a new entry when it is decoded again.
-        if matches!(self.pending.get(&ticket), Some(Pending::Audit(_) | Pending::Piece)) {
+        if matches!(self.pending.get(&ticket), Some(Pending::Audit(_))) {
             self.pending.remove(&ticket);
         }
         self.replies.cancel_expected_reply();
@@ -182,7 +189,7 @@ impl Session {
                 }
             }
             if !fits_a_request(self.input.arg_count(), self.input.start() - start) {
-                self.divide(start);
+                self.divide(start, host);
                 continue;
             }
             if self.refuse_if_too_large(start) {
@@ -193,6 +200,12 @@ impl Session {
                 && let Some(next) = self.dispatch(start, host)
             {
                 self.input.hand_over(start);
+                if let Next::Decoded(spec, slots) = next
+                    && self.divided.is_some()
+                    && self.pass_piece(spec, slots)
+                {
+                    continue;
+                }
                 return Some(next);
             }
         }
@@ -273,10 +286,11 @@ impl Session {
         };
         let needs_order = !self.multi.is_open() && needs_order(&dispatch, args, host);
         let is_behind_publisher = self.publishers.delays(&dispatch, self.multi.transaction(), &self.replies);
-        let must_wait = if self.connection.joins_batch(&dispatch, &self.multi) {
+        let must_wait = if self.divided.is_some() {
+            self.replies.unanswered() != 0
+        } else if self.connection.joins_batch(&dispatch, &self.multi) {
             self.connection.order.end_run();
-            // The reply to a piece is consumed at once, and so could not be taken back.
-            self.divided.is_some() && self.replies.unanswered() != 0 || is_behind_publisher
+            is_behind_publisher
         } else if !self.batch.is_empty()
             && matches!(dispatch, Dispatch::Connection(spec) if self.may_stand_in_batch(spec, args, host))
         {

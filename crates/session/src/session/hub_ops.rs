@@ -40,6 +40,18 @@ impl HubOp {
     }
 }
 
+/// A command of a transaction that its hub executes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct QueuedHubOp<'a> {
+    /// Where its reply belongs in that of the EXEC.
+    pub(crate) offset: usize,
+    pub(crate) spec: &'static CommandSpec,
+    /// The command as a client sends it.
+    pub(crate) whole: &'a [u8],
+    /// Whether it is the message of a script, which has no reply.
+    pub(crate) is_of_script: bool,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct HubOps {
     queue: VecDeque<(Ticket, HubOp)>,
@@ -161,18 +173,18 @@ impl Session {
         &mut self,
         exec: Ticket,
         reply: &[u8],
-        hub_ops: &[(usize, &'static CommandSpec, &[u8])],
+        hub_ops: &[QueuedHubOp<'_>],
         mut sequence_counter: SequenceCounter,
     ) {
         let is_silent = self.replies.asked(exec).is_none_or(|asked| asked.is_silent);
-        let end_before = |i: usize| hub_ops.get(i).map_or(reply.len(), |(offset, ..)| *offset);
+        let end_before = |i: usize| hub_ops.get(i).map_or(reply.len(), |hub_op| hub_op.offset);
         self.answer(exec, &reply[..end_before(0)]);
-        for (i, &(offset, spec, whole)) in hub_ops.iter().enumerate() {
+        for (i, &QueuedHubOp { offset, spec, whole, is_of_script }) in hub_ops.iter().enumerate() {
             let mut decoder = CommandDecoder::new(Limits::default());
             decoder.decode(whole).expect("it was decoded before");
             let args = Args::new(&decoder, whole, 0);
             let asked = self.connection.record_command(spec, whole, args, &mut self.recent_args);
-            let is_dropped = is_silent && !pubsub::is_subscription(spec);
+            let is_dropped = is_of_script || is_silent && !pubsub::is_subscription(spec);
             let ticket = self.replies.expect_one(CommandInfo { is_silent: is_dropped, ..asked });
             let mut hub_op = pubsub::hub_op(spec, args);
             if let HubOp::Publish(message) = &mut hub_op {

@@ -100,7 +100,7 @@ impl Input {
 
     /// The offset of the command that the host got last.
     #[inline]
-    pub(super) fn last_start(&self) -> usize {
+    pub(crate) fn last_start(&self) -> usize {
         self.last_start
     }
 

@@ -8,7 +8,7 @@
 use crate::clients::memory::{ClientMemory, SMALL_REPLY_BYTES};
 use crate::clients::{DisconnectReason, HELD_STEP, Held};
 use crate::connection::Connection;
-use crate::{Mode, OUTPUT_BYTES_MAX, Session, Ticket};
+use crate::{COMMAND_BYTES_MAX, Mode, OUTPUT_BYTES_MAX, Session, Ticket};
 
 /// A node's reply to a read when too many reads with large replies are parked on its link. A proxy sends the read again.
 pub const TOO_MANY_LARGE: &[u8] =
@@ -35,6 +35,8 @@ pub(crate) struct Memory {
     has_deferred_reads: bool,
     /// Number of idle checks for which output has waited without any being sent.
     stalled_checks: u8,
+    /// The last command that ran in pieces, at least until its reply has shrunk to the usual limit.
+    pub(crate) large_command: Option<Ticket>,
 }
 
 impl Memory {
@@ -150,7 +152,7 @@ impl Session {
     /// no shared state. A session that takes the total over its limit is disconnected and its buffers are dropped.
     pub(crate) fn count_held(&mut self) {
         let commands = self.input.undecoded_bytes() + self.multi.held_bytes() + self.executing_bytes;
-        let divided = self.divided.as_ref().map_or(0, |divided| divided.held_bytes());
+        let divided = self.divided.as_ref().map_or(0, |divided| divided.pieces.held_bytes());
         let held =
             commands + divided + self.batch.held_bytes() + self.replies.held_bytes() + self.memory.host_bytes;
         // Always report a drop to zero, or idle sessions would leave a remainder in the total.
@@ -179,9 +181,13 @@ impl Session {
     /// Records that the session holds `held` bytes, and enforces the limits for all clients and for this one.
     #[inline(never)]
     fn bound_held(&mut self, held: usize) {
+        let output = self.replies.output_bytes() + self.replies.waiting_bytes();
+        self.memory
+            .large_command
+            .take_if(|ticket| output <= OUTPUT_BYTES_MAX && self.replies.is_answered(*ticket));
         if self.memory.report(held, &self.connection) && !self.ending.is_disconnected() {
             self.disconnect_for_memory();
-        } else if OUTPUT_BYTES_MAX < self.replies.output_bytes() + self.replies.waiting_bytes() {
+        } else if OUTPUT_BYTES_MAX + self.memory.large_command.map_or(0, |_| COMMAND_BYTES_MAX) < output {
             self.dismiss_for_output();
         }
         self.update_limited();

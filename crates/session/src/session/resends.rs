@@ -203,10 +203,11 @@ impl Session {
         }
     }
 
-    /// Whether nothing but a partition's reply ends a command. The hub and the meta group have deadlines of their own.
+    /// Whether nothing but a partition's reply ends a command. The hub, the meta group and a transaction have deadlines of their own.
     fn awaits_partition(&self, ticket: Ticket, spec: &CommandSpec) -> bool {
         spec.scope != Scope::Connection
             && !self.awaited.is_blocking(ticket)
+            && self.memory.large_command != Some(ticket)
             && self.hub_ops.queued(ticket).is_none()
     }
 }

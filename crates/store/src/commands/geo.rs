@@ -8,7 +8,7 @@ use ringfort_resp::{Command, ReplyWriter};
 
 pub(crate) use query::Query;
 pub(super) use search::{search, search_and_store};
-pub(crate) use text::GeoError;
+pub(crate) use text::{GeoError, parse_point};
 
 use super::{
     Done, is_option,
@@ -21,7 +21,7 @@ use crate::{
     task::Started,
     types::{SortedSet, element::Element, geo::Point},
 };
-use text::{parse_point, parse_unit, write_distance, write_point};
+use text::{parse_unit, write_distance, write_point};
 
 /// Steps of work to format a member's coordinates or distance in decimal.
 const TEXT_STEPS: usize = 8;

@@ -46,6 +46,28 @@ use crate::{ApplyContext, Store, copied_keys, error::CommandError, keyspace::Rea
 /// The outcome of a command that cannot become a task. `Ok` means that it has finished.
 type Done = Result<(), CommandError>;
 
+/// Checks one element of a write that has many, such as a pair of MSET, as far as that needs no key.
+///
+/// # Errors
+/// The text of the error with which the whole command fails.
+pub fn check_element(command: Command, element: &[&[u8]]) -> Result<(), String> {
+    use Command as C;
+    let error = match (command, element) {
+        (C::MSet, [key, _]) if key.len() > crate::KEY_BYTES_MAX => {
+            Some(CommandError::KeyTooLong(crate::KEY_BYTES_MAX))
+        }
+        (C::ZAdd, [score, _]) => {
+            crate::types::score::parse(score).is_none().then_some(CommandError::NotFloat)
+        }
+        (C::GeoAdd, [longitude, latitude, _]) => geo::parse_point(longitude, latitude).err(),
+        (C::XDel | C::XDelEx | C::XAck | C::XAckDel | C::XNack, [id]) => {
+            stream::ids::exact(id).err().map(Into::into)
+        }
+        _ => None,
+    };
+    error.map_or(Ok(()), |error| Err(error.to_string()))
+}
+
 /// Whether the command is served by [`read`].
 pub(crate) fn is_read(command: Command) -> bool {
     // The command table marks only the subcommands of XGROUP as writes, not XGROUP itself.

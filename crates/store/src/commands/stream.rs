@@ -8,7 +8,7 @@ mod error;
 mod group;
 mod growth;
 mod idle;
-mod ids;
+pub(super) mod ids;
 mod info;
 mod payload;
 mod pending;

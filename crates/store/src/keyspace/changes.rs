@@ -7,6 +7,7 @@
 pub(crate) mod awaited;
 mod held;
 pub(crate) mod modules;
+mod stamps;
 
 use ringfort_resp::Command;
 
@@ -39,6 +40,8 @@ pub struct Change {
     pub number: u64,
     /// The command that has made the change, if Redis has that command in a module.
     pub module_command: Option<Command>,
+    /// The id and the rank that [`Store::set_stamp`] has given the change. The id is 0 if it has none.
+    pub stamp: (u64, u32),
 }
 
 /// A keyspace event, as in Redis's notifications.
@@ -382,6 +385,7 @@ pub(crate) struct Changes {
     pub(crate) cause: Cause,
     list: Vec<Change>,
     held: Held,
+    stamps: stamps::Stamps,
     pub(crate) of_command: CommandEvents,
     pub(crate) count: ChangeCount,
 }
@@ -400,6 +404,7 @@ impl Default for Changes {
             cause: Cause::Event(Event::Set),
             list: Vec::new(),
             held: Held::default(),
+            stamps: stamps::Stamps::default(),
             of_command: CommandEvents::default(),
             count: ChangeCount::default(),
         }
@@ -555,6 +560,7 @@ impl Changes {
                 position,
                 number,
                 module_command,
+                stamp: self.stamps.of(event, key),
             });
         }
     }
@@ -570,7 +576,7 @@ impl Store {
     /// Sets the position, within its entry, of the operation that is applied next.
     #[inline]
     pub fn set_position(&mut self, position: usize) {
-        self.changes.position = position;
+        (self.changes.position, self.changes.stamps.id) = (position, 0);
     }
 
     /// Takes the changes that were recorded since the last call, in order. The changes of an open undo log

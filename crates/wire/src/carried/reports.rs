@@ -6,6 +6,7 @@
 //! | 6 | the run's sequence numbers | empty |
 //! | 7 | the slot (2) of an undeclared key that a script has read; empty if there were too many to list | the key |
 //! | 8 | the command (2) and the database (1) of a flush or a swap that a script has called | the time of the run, ms (8) |
+//! | 9 | the place (4) among an EXEC's commands of the script whose messages follow | empty |
 
 use super::{entries, publications, split, wrap};
 use crate::frame::put_bytes;
@@ -18,6 +19,7 @@ const SEQUENCE: u8 = 5;
 const SEQUENCE_NUMBERS: u8 = 6;
 const READ: u8 = 7;
 const FLUSH: u8 = 8;
+const SCRIPT: u8 = 9;
 
 /// What a run publishes, which decides the sequence numbers that it needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -123,6 +125,25 @@ pub fn flushes(list: &[u8]) -> impl Iterator<Item = (Command, u8, u64)> {
             database,
             u64::from_le_bytes(*time_ms.first_chunk()?),
         ))
+    })
+}
+
+/// Appends the list of the script at `place` in an EXEC whose session has messages of its own.
+pub fn put_script(list: &mut Vec<u8>, place: usize, of_script: &[u8]) {
+    if !of_script.is_empty() {
+        put(list, SCRIPT, &(place as u32).to_le_bytes(), &[]);
+        list.extend_from_slice(of_script);
+    }
+}
+
+/// For each of the [publications], the place of its script; 0 if that is not [told](put_script).
+pub fn places(list: &[u8]) -> impl Iterator<Item = usize> {
+    let mut place = 0;
+    entries(list).filter_map(move |(kind, first, _)| {
+        if let (SCRIPT, Some(bytes)) = (kind, first.first_chunk()) {
+            place = u32::from_le_bytes(*bytes) as usize;
+        }
+        (kind <= 1).then_some(place)
     })
 }
 

@@ -76,6 +76,10 @@ fn checksum(reply: &[u8]) -> u32 {
 pub struct Writes<'a>(&'a [u8]);
 
 impl<'a> Writes<'a> {
+    /// Stands for the pieces that the attempt has [staged](super::Step::Stage). It is one write with an offset, as no other
+    /// `Run` has.
+    pub const PIECES: Self = Self(&[0; 21]);
+
     /// Wraps encoded writes.
     pub fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)

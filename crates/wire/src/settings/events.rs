@@ -28,6 +28,12 @@ impl EventLetters {
         (self.has(b'K') || self.has(b'E')) && (self.0 & ALL_CLASSES != 0 || self.has(b'n'))
     }
 
+    /// Whether the writes of a cluster need [stamps](crate::stamp). Expiry and eviction belong to no connection.
+    pub fn need_stamps(map: &crate::ClusterMap) -> bool {
+        let of_keys = Self::parse("xe").unwrap_or_default();
+        map.feature_level >= ringfort_resp::level::SHARED_HOLDS && Self(Self::of(map).0 & !of_keys.0).is_on()
+    }
+
     pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
         text.bytes().try_fold(Self(0), |Self(bits), letter| match letter {
             b'A' => Ok(Self(bits | ALL_CLASSES)),

@@ -86,6 +86,7 @@ fn narrow(clients: usize) -> Quiet {
         write_window: 1,
         credit_requests: 1,
         credit_bytes: 1,
+        has_tiny_pieces: false,
     });
     // The lanes adopt new limits only with the next map.
     let map = sim.proxy.map().unwrap().clone();

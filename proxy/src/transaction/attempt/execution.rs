@@ -1,7 +1,7 @@
 //! Connects an attempt to the [execution](crate::transaction::interactive) of an interactive transaction: sends its
 //! requests, and commits its outcome.
 
-use super::{Attempt, End, PartProgress, Phase, REPLIES_BYTES_MAX, REPLIES_TOO_LARGE, State};
+use super::{Attempt, End, PartProgress, Phase, REPLIES_TOO_LARGE, State};
 use crate::transaction::interactive::{Execution, Granted, Outcome, Progress, Request, Start, Stop};
 use crate::transaction::plan::Plan;
 use crate::transaction::{Environment, Output, StepOrigin};
@@ -23,6 +23,9 @@ impl Attempt {
         plan: &mut Plan,
         out: &mut Output,
     ) -> Option<End> {
+        if self.phase == Phase::Staging {
+            return self.stage(environment, plan, out);
+        }
         if self.execution.is_none() {
             self.execution = Some(self.start_execution(environment, plan)?);
             self.executing_since_us = Some(environment.now_us);
@@ -112,7 +115,7 @@ impl Attempt {
             return Err(End::Again);
         };
         self.replies_bytes += answer.len();
-        if self.replies_bytes > REPLIES_BYTES_MAX + ANSWER_MARGIN_BYTES {
+        if self.replies_bytes > self.replies_bytes_max + ANSWER_MARGIN_BYTES {
             return Err(End::NotExecuted(error_reply(REPLIES_TOO_LARGE)));
         }
         self.parts[i].replies = answer.to_vec();

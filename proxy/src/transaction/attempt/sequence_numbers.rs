@@ -45,6 +45,15 @@ impl Attempt {
         plan: &mut Plan,
         out: &mut Output,
     ) {
+        if let Some(stamper) = &plan.strategy.stamper {
+            let count = self.parts.iter().filter(|part| !part.writes.is_empty()).count();
+            for (i, part) in self.parts.iter_mut().filter(|part| !part.writes.is_empty()).enumerate() {
+                self.writes_bytes -= part.writes.len();
+                stamper.announce(count, i == 0, &mut part.writes);
+                self.writes_bytes += part.writes.len();
+            }
+            plan.is_announced = count != 0;
+        }
         plan.sequence_numbers.clear();
         let of_scripts = carried::split(&self.reply).and_then(|(list, _)| Publishes::of(list));
         if let Some(publishes) = plan.exec_publishes().into_iter().chain(of_scripts).reduce(Publishes::and) {

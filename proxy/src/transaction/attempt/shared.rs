@@ -5,10 +5,11 @@
 
 use super::{Attempt, End, MALFORMED, Phase, State};
 use crate::transaction::Output;
-use crate::transaction::plan::Plan;
+use crate::transaction::plan::{Part, Plan};
 use ringfort_resp::{ErrorClass, Protocol, ReplyWriter, error_reply};
 use ringfort_ring::PartitionId;
 use ringfort_wire::distributed::{Decision, Orders, SharedGrant, Step, StepAnswer, Writes};
+use ringfort_wire::frame::put_bytes;
 use ringfort_wire::transaction::Commands;
 
 /// Exclusive holds would make the other readers of those values wait, and a session can send the reads by themselves.
@@ -18,6 +19,13 @@ impl Attempt {
     pub(super) fn share(&mut self, i: usize, may_wait: bool, plan: &Plan, out: &mut Output) {
         let (number, home, known_fence) = self.begin_hold(i);
         let (seed, (growth, commands)) = (self.seed.wrapping_add(i as u64), plan.parts[i].batch());
+        let announced = plan.strategy.stamper.as_ref().filter(|_| plan.parts[i].has_writes).map(|stamper| {
+            let (count, mut all) =
+                (|parts: &[Part]| parts.iter().filter(|part| part.has_writes).count(), commands.to_vec());
+            put_bytes(&mut all, &stamper.announcement(count(&plan.parts), count(&plan.parts[..i]) == 0));
+            all
+        });
+        let commands = announced.as_deref().unwrap_or(commands);
         let step = Step::Share { id: self.id, number, home, may_wait, known_fence, growth, seed, commands };
         out.send(self.id.number(), self.parts[i].partition, &step);
     }
@@ -49,7 +57,8 @@ impl Attempt {
     }
 
     /// Asks the home to commit, once all holds are granted.
-    pub(super) fn order(&mut self, plan: &Plan, out: &mut Output) {
+    pub(super) fn order(&mut self, plan: &mut Plan, out: &mut Output) {
+        plan.is_announced = plan.parts.iter().any(|part| part.has_writes);
         for (part, planned) in self.parts.iter_mut().zip(&plan.parts).filter(|(part, _)| !part.lacks_replies)
         {
             let (count, mut writer) =
@@ -87,10 +96,15 @@ impl Attempt {
             self.begin_phase(Phase::Running, first..self.parts.len(), plan, out);
             return None;
         }
-        Some(match self.part_without_replies() {
+        Some(self.end_with_kept_replies(plan))
+    }
+
+    /// Ends a committed attempt whose replies have come from its runs.
+    pub(super) fn end_with_kept_replies(&mut self, plan: &Plan) -> End {
+        match self.part_without_replies() {
             Some(partition) => End::Unknown(partition),
             None => End::Committed { reply: self.joined_replies(plan), decision_bytes: 0 },
-        })
+        }
     }
 
     /// The partition of the first part whose replies are unknown.
@@ -110,6 +124,9 @@ impl Attempt {
     pub(in crate::transaction) fn joined_replies(&mut self, plan: &Plan) -> Vec<u8> {
         if core::mem::replace(&mut self.has_replied, true) {
             return Vec::new();
+        }
+        if let Some(pieces) = plan.pieces() {
+            return self.join_pieces(plan.command().command().spec.command, pieces);
         }
         plan.join(self.parts.iter().map(|part| &part.replies[..])).unwrap_or_else(|| error_reply(MALFORMED))
     }

@@ -4,7 +4,7 @@ use crate::transaction::plan::key_slots;
 use crate::transaction::sharing::needs_no_try;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::Slot;
-use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands, Slots, Ticket};
+use ringfort_session::{ClientCommand, OwnedCommand, Pieces, QueuedCommands, Slots, Ticket};
 use ringfort_wire::carried::reports::Publishes;
 use ringfort_wire::transaction::put_command;
 use ringfort_wire::{carried, monitored};
@@ -86,7 +86,8 @@ impl Member {
         // A partition compares watched keys before the first command, and so would miss the writes of earlier members.
         let has_watched_keys = member.is_exec && !command.args.get(1).is_empty();
         let fits = (1..=COMMANDS_MAX).contains(&member.commands) && member.bytes <= BYTES_MAX;
-        if !may_join || has_watched_keys || !fits {
+        member.slots.extend(owned.pieces().into_iter().flat_map(Pieces::slots));
+        if !may_join || has_watched_keys || !fits || owned.pieces().is_some() {
             member.kind = Kind::Alone;
         }
         // Messages need sequence numbers, which are read under exclusive holds.

@@ -103,7 +103,10 @@ async fn set_if(context: &mut Context, command: &ClientCommand<'_>) -> Result<Ve
 }
 
 /// Splits a command by the holds of its keys. Returns the parts, and the keys sorted by part.
-fn parts_of(context: &Context, command: &ClientCommand<'_>) -> Result<(Vec<Call>, Vec<route::Key>), Stop> {
+fn parts_of(
+    context: &mut Context,
+    command: &ClientCommand<'_>,
+) -> Result<(Vec<Call>, Vec<route::Key>), Stop> {
     // The router groups keys by partition, so each hold poses as one.
     let mut numbers = OrderedMap::new();
     let keys = route::sort_keys(command, |key| {
@@ -113,9 +116,12 @@ fn parts_of(context: &Context, command: &ClientCommand<'_>) -> Result<(Vec<Call>
     let part = |keys: &[route::Key]| {
         let hold =
             context.hold_of(context.slot_of(command.args.get(keys[0].arg()))).ok_or_else(Stop::malformed)?;
-        Ok((hold, route::encode_part(command, keys, Vec::new())))
+        let mut part = route::encode_part(command, keys, Vec::new());
+        context.strategy.stamper.iter().for_each(|stamper| stamper.stamp_part(&mut part, keys));
+        Ok((hold, part))
     };
     let parts = route::parts(&keys).map(part).collect::<Result<_, _>>()?;
+    context.strategy.stamper.iter_mut().for_each(|stamper| stamper.pass(command.args.len()));
     Ok((parts, keys))
 }
 

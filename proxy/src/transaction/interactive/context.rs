@@ -107,6 +107,8 @@ pub(super) struct Context {
     pub(super) mode: CallMode,
     /// The messages that scripts have published, encoded to travel in front of the reply.
     pub(super) published: Vec<u8>,
+    /// The number of an EXEC's commands that have their replies, if its session must know to which one each message belongs.
+    pub(super) answered: Option<usize>,
     /// The budget, which all scripts and commands of the transaction share.
     pub(super) limits: Limits,
     /// The work that counts towards the budget so far, in steps.
@@ -151,6 +153,7 @@ impl Context {
             strategy,
             mode: CallMode { protocol: command.command().protocol, is_admitted: false },
             published: Vec::new(),
+            answered: None,
             limits: script_client::limits(map.rules(), units, bytes),
             work: 0,
             script_bytes: 0,
@@ -315,7 +318,8 @@ impl Context {
     /// Tries commands, and returns their replies. Commands of one hold run in their order, and the holds at the same time.
     pub(super) async fn call_all(&mut self, calls: Vec<Call>, effect: Effect) -> Result<Vec<Vec<u8>>, Stop> {
         let (mut batches, mut replies) = (OrderedMap::<_, Batch>::new(), vec![Vec::new(); calls.len()]);
-        for (position, (hold, command)) in calls.into_iter().enumerate() {
+        for (position, (hold, mut command)) in calls.into_iter().enumerate() {
+            self.strategy.stamper.iter_mut().for_each(|stamper| stamper.stamp(&mut command));
             let batch = batches.entry(hold).or_default();
             put_bytes(&mut batch.commands, &command);
             batch.positions.push(position);

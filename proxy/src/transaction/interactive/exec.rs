@@ -10,7 +10,7 @@ use crate::transaction::plan::{Needs, is_about_all_keys};
 use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands, Slots};
-use ringfort_wire::carried;
+use ringfort_wire::carried::{self, reports};
 use ringfort_wire::frame::Reader;
 use ringfort_wire::monitored::LIST_BYTES_MAX;
 use ringfort_wire::request::CommandBody;
@@ -60,7 +60,9 @@ impl Wave {
 /// Whether a command over several holds is a common one that needs copied keys and nothing else.
 fn may_share_copied_keys(context: &Context, command: &ClientCommand<'_>) -> bool {
     use Command::{PfCount, Rename, RenameNx, SDiff, SInter, SInterCard, SUnion, ZDiff, ZInter, ZUnion};
+    // Their events would follow those of the wave's later commands.
     context.needs == Needs::default()
+        && context.strategy.stamper.is_none()
         && command.slots == Slots::Many
         && matches!(
             command.spec.command,
@@ -71,6 +73,7 @@ fn may_share_copied_keys(context: &Context, command: &ClientCommand<'_>) -> bool
 /// Executes an EXEC. The reply of a commit group may lack its last members, which have then not begun.
 pub(super) async fn execute(context: &mut Context, exec: &ClientCommand<'_>) -> Result<Vec<u8>, Stop> {
     compare_watched_keys(context, exec.args.get(1)).await?;
+    context.answered = exec.publishes().map(|_| 0);
     let all = Commands(exec.args.get(2));
     let is_monitored = |command: &&[u8]| CommandBody::decode(command).is_ok_and(|body| body.is_monitored());
     context.monitored_bytes_max = LIST_BYTES_MAX / all.clone().filter(is_monitored).count().max(1);
@@ -123,6 +126,9 @@ async fn finish_scripts(context: &mut Context, runs: &mut Runs, out: &mut Vec<u8
     for Ended { mut reply, published } in runs.finish(context).await? {
         // In a commit group each script is a member, whose own client publishes its messages.
         match context.strategy.members.is_empty() {
+            true if let Some(place) = context.answered => {
+                reports::put_script(&mut context.published, place, &published)
+            }
             true => context.published.extend(published),
             false => carried::wrap(&published, &mut reply, 0),
         }
@@ -165,6 +171,7 @@ async fn execute_wave(context: &mut Context, wave: Wave, out: &mut Vec<u8>) -> R
 }
 
 fn append(context: &mut Context, reply: &[u8], out: &mut Vec<u8>) -> Result<(), Stop> {
+    context.answered = context.answered.map(|answered| answered + 1);
     context.reply_bytes = out.len() + reply.len();
     if context.reply_bytes + context.published.len() > REPLIES_BYTES_MAX {
         return Err(too_many_replies());

@@ -203,8 +203,10 @@ fn body_of<'a>(write: &Write<'a>) -> Option<CommandBody<'a>> {
 fn emptied(copy: &[u8]) -> Option<Vec<u8>> {
     let write = Writes::new(copy).next()?;
     let body = body_of(&write)?;
-    let [key, change] = body.two_args()?;
-    let put = encode_command(Command::Put, body.protocol, body.database(), &[key, &without_value(change)?]);
+    let [key, change] = body.args().ok()?[..] else { return None };
+    let mut put =
+        encode_command(Command::Put, body.protocol, body.database(), &[key, &without_value(change)?]);
+    body.stamp().into_iter().for_each(|stamp| CommandBody::add_stamp(&mut put, stamp));
     let mut out = Vec::new();
     write.with_source(WriteSource::Command(&put)).encode(&mut out);
     Some(out)

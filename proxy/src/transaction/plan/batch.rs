@@ -5,9 +5,11 @@ use super::{
 };
 use crate::gather::{Gather, Join};
 use crate::route::{self, Route};
+use crate::transaction::stamps::Stamper;
 use ringfort_resp::{Command, ReplyWriter, reply};
 use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId, SLOTS, Slot};
 use ringfort_session::{ClientCommand, QueuedCommands, Slots};
+use ringfort_wire::carried::reports;
 use ringfort_wire::distributed::{HELD_KEYS_MAX, HoldName, needs_whole_slots};
 use ringfort_wire::frame::Reader;
 use ringfort_wire::transaction::WatchedKey;
@@ -23,7 +25,8 @@ pub(super) enum Source {
 impl Plan {
     /// Divides an EXEC among its partitions, as far as it is a batch. Returns whether it has scripts.
     pub(super) fn divide(&mut self, exec: &ClientCommand<'_>) -> bool {
-        let (mut parts, partitions) = (Parts::default(), self.partition_count);
+        let (mut parts, partitions) =
+            (Parts { stamper: self.strategy.stamper.clone(), ..Parts::default() }, self.partition_count);
         let mut watched_keys = Reader::new(exec.args.get(1), "watched keys");
         while let Ok(watched_key) = WatchedKey::decode(&mut watched_keys) {
             let slot = exec.implied_tags.slot_in(watched_key.database, watched_key.key);
@@ -75,24 +78,28 @@ impl Plan {
         }
         out.reserve(rests.iter().map(|rest| rest.len()).sum());
         // Takes a partition's next reply, together with the list that follows a monitored script.
-        let mut take = |partition| {
+        let has_own_messages = self.exec_publishes().is_some();
+        let mut take = |place, partition| {
             let rest = &mut rests[self.position(partition)?];
             if let Some((messages, reply)) = carried::split(rest) {
-                published.extend_from_slice(messages);
+                match has_own_messages {
+                    true => reports::put_script(&mut published, place, messages),
+                    false => published.extend_from_slice(messages),
+                }
                 *rest = reply;
             }
             // A part of a plain command has one reply, which need not be parsed for its end.
             let len = rest.len() - if self.is_plain { 0 } else { monitored::split(rest).2.len() };
             rest.split_off(..len).filter(|reply| !reply.is_empty())
         };
-        for source in &self.sources {
+        for (place, source) in self.sources.iter().enumerate() {
             match source {
-                Source::Whole(partition) => out.extend_from_slice(take(*partition)?),
+                Source::Whole(partition) => out.extend_from_slice(take(place, *partition)?),
                 Source::Split(split) => {
                     let (join, partitions) = &**split;
                     let mut gather = Gather::new(join.clone(), self.protocol, partitions.len());
                     for partition in partitions {
-                        out.extend(gather.push(take(*partition)?).unwrap_or_default());
+                        out.extend(gather.push(take(place, *partition)?).unwrap_or_default());
                     }
                 }
             }
@@ -118,6 +125,7 @@ pub(super) struct Parts {
     /// The position of each partition in `parts`, counted from 1; 0 if it has no part. It grows on demand.
     positions: Vec<u16>,
     of_first_key: Option<PartitionId>,
+    stamper: Option<Stamper>,
 }
 
 impl From<Vec<Part>> for Parts {
@@ -189,15 +197,23 @@ impl Parts {
             }
             Route::Split(keys) => {
                 for keys in route::parts(&keys) {
-                    self.of(keys[0].partition()).add(command, &route::encode_part(command, keys, Vec::new()));
+                    let mut part = route::encode_part(command, keys, Vec::new());
+                    self.stamper.iter().for_each(|stamper| stamper.stamp_part(&mut part, keys));
+                    self.of(keys[0].partition()).add(command, &part);
                 }
+                self.stamper.iter_mut().for_each(|stamper| stamper.pass(command.args.len()));
                 let each = route::parts(&keys).map(|keys| keys[0].partition()).collect();
                 return Some(Source::Split(Box::new((route::join_of(command, &keys), each))));
             }
             Route::One(partition) if command.slots != Slots::None => partition,
             _ => self.of_first_key(exec, partitions)?,
         };
-        self.of(partition).add(command, encoded);
+        let stamped = self.stamper.as_mut().map(|stamper| {
+            let mut stamped = encoded.to_vec();
+            stamper.stamp(&mut stamped);
+            stamped
+        });
+        self.of(partition).add(command, stamped.as_deref().unwrap_or(encoded));
         Some(Source::Whole(partition))
     }
 

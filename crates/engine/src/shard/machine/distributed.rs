@@ -4,7 +4,7 @@
 //! and [`waiting`] lets other commands wait for a held slot or a [reserved] key. `Try` is not logged, and is in `transaction/dry_run.rs`.
 //! What it keeps between two steps is in [`overlays`].
 //!
-//! The steps of shared holds are in [`batches`].
+//! The steps of shared holds are in [`batches`], and those of very large writes in [`pieces`].
 //!
 //! An attempt may have several granted holds in one partition, each with its own conditions. Its `Run` frees them all.
 //!
@@ -17,8 +17,10 @@ mod batches;
 mod claim;
 mod conditions;
 mod decisions;
+mod foresight;
 mod name_index;
 mod overlays;
+mod pieces;
 mod queues;
 mod reserved;
 mod run;
@@ -33,8 +35,10 @@ pub(in crate::shard) use claim::GROWTH_BYTES_MAX;
 pub(super) use claim::LongClaim;
 pub(super) use conditions::Conditions;
 pub(super) use decisions::Decisions;
+pub(in crate::shard) use foresight::Foresight;
 pub(in crate::shard) use overlays::OverlayAccount;
 pub(super) use overlays::{Charge, HoldOverlay, OVERLAY_BYTES_MAX, WORKER_OVERLAY_BYTES_MAX};
+pub(super) use pieces::Staged;
 pub use queues::HoldView;
 pub(super) use queues::Sender;
 pub(crate) use queues::{OpId, PATIENCE_MS, Queues};
@@ -88,12 +92,22 @@ impl PartitionMachine {
                 return self.apply_shared_step(op, op_context, step, reply);
             }
             Ok(Step::Commit { id, index, writes, decision }) => match self.commit(id, index, decision) {
+                StepAnswer::Committed if writes == Writes::PIECES => {
+                    return self.schedule_pieces((op, op_context), id, true, reply);
+                }
                 // The home knows the decision first, so its own writes need no further entry.
                 StepAnswer::Committed => {
                     return self.run(id, writes, Some(decision), op_context, reply);
                 }
                 other => other,
             },
+            Ok(ref step @ Step::Stage { .. }) => {
+                self.stage(step, reply);
+                return Outcome::Replied;
+            }
+            Ok(Step::Run { id, writes: Writes::PIECES }) => {
+                return self.schedule_pieces((op, op_context), id, false, reply);
+            }
             Ok(Step::Run { id, writes }) => return self.run(id, writes, None, op_context, reply),
             Ok(Step::Release { id, number }) => {
                 self.release(id, number);

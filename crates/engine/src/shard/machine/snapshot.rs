@@ -76,6 +76,7 @@ impl PartitionMachine {
     /// - from level 7 on, the size that is reserved for scripts and transactions (8), the
     ///   version (8), the set (4) and the writers (8) of the following databases, the [places of imports](Self::encode_import_places), the
     ///   tokens of locks ([`LockTokens::encode`]), the queues ([`Queues::encode`]) and the decisions ([`Decisions::encode`]);
+    /// - from level 11 on, the staged pieces of very large writes;
     /// - from level 8 on, the seal and the remains ([`SplitState::encode`]);
     /// - from level 9 on, the history ([`History::encode`]) and the set of loading databases (4);
     /// - from level 9 on, the numbers of the runs that have published ([`LastNumbers::encode`]);
@@ -112,6 +113,9 @@ impl PartitionMachine {
             self.store.lock_tokens().encode(out);
             self.queues.encode(out, &mut pieces);
             self.decisions.encode(self.rules, out, &mut pieces);
+            if self.rules.shares_holds() {
+                self.queues.staged.encode(out, &mut pieces);
+            }
             let bodies_len = pieces.iter().map(Bytes::len).sum::<usize>() as u32;
             pieces.insert(0, Bytes::copy_from_slice(&bodies_len.to_le_bytes()));
         }
@@ -174,6 +178,9 @@ impl PartitionMachine {
             self.store.set_lock_tokens(tokens.ok_or_else(|| r.malformed())?);
             (self.queues, self.decisions) =
                 (Queues::decode(&mut r, bodies, self.index)?, Decisions::decode(&mut r, self.rules, bodies)?);
+            if self.rules.shares_holds() {
+                self.queues.staged = super::distributed::Staged::decode(&mut r, bodies)?;
+            }
         }
         if self.rules.has_splits() {
             self.split = SplitState::decode(&mut r, self.rules)?;

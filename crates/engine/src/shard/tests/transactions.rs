@@ -3,6 +3,7 @@
 use super::*;
 use crate::shard::backup::{Probe, is_cut};
 use crate::shard::fast_path::FastRead;
+use crate::shard::machine::Turns;
 use crate::shard::machine::distributed::testing::*;
 use crate::shard::reads::PartRead;
 use crate::shard::transactions::finisher::FinisherRequest;
@@ -139,6 +140,48 @@ fn a_follower_waits_for_a_batch_that_may_have_been_acknowledged() {
     trio.log(1, STEP, &Step::RunShared { batches: vec![OrderedBatch { id, moment_ms: 0 }] }.encode());
     trio.tick(HEARTBEAT_TICKS);
     assert_eq!(trio.answers(2), ["$1\r\n1"]);
+}
+
+#[test]
+fn a_home_answers_the_orders_behind_a_long_command_as_it_will_apply_them() {
+    let answers = [0, 8].map(|ticks| {
+        let (mut trio, (home, known_fence), mut others) =
+            (Trio::new(), (PartitionId(0), u64::MAX), Vec::new());
+        Decision::put(&mut others, PartitionId(9), Writes::new(&[]));
+        for id in (1..=8).map(attempt) {
+            let share = Step::Share {
+                id,
+                number: 1,
+                home,
+                may_wait: false,
+                known_fence,
+                growth: 0,
+                seed: 1,
+                commands: &[],
+            };
+            trio.log(1, STEP, &share.encode());
+        }
+        trio.groups[0].cx.long.turns = Turns::new(1);
+        trio.log(1, STEP, &exec(&[], &many_increments()));
+        trio.log(1, STEP, &Step::Resolve { id: attempt(2) }.encode());
+        // These are more entries than may usually be in flight.
+        for id in 1..=8 {
+            let order =
+                Step::Order { id: attempt(id), index: 9, moment_ms: id, decision: Decision::new(&others) }
+                    .encode();
+            let origin = Origin::Link { link: RAW_LINK, id };
+            trio.log_submission(1, Submission { origin, ..Trio::submission(id, &order) });
+        }
+        (0..ticks).for_each(|_| trio.tick(1));
+        assert!(trio.groups[0].is_busy());
+        assert_eq!(trio.ports[0].raw_replies.len(), if ticks == 0 { 0 } else { 7 });
+        trio.work_off();
+        let mut answers = std::mem::take(&mut trio.ports[0].raw_replies);
+        answers.sort_by_key(|(origin, _)| format!("{origin:?}"));
+        answers
+    });
+    assert_eq!(answers[0], answers[1]);
+    assert_eq!(StepAnswer::decode(&answers[1][1].1), Some(StepAnswer::Aborted));
 }
 
 #[test]

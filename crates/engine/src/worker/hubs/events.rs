@@ -96,12 +96,12 @@ impl HubService {
         }
     }
 
-    /// Publishes the keyspace events of `changes`. `applied` is the last fully applied entry, or `None` if that has not
+    /// Publishes the keyspace events of `changes`, and then the `announced` stamps. `applied` is the last fully applied entry, or `None` if that has not
     /// advanced.
     pub(super) fn publish_changes(
         &mut self,
         partition: u16,
-        changes: &[Change],
+        (changes, announced): (&[Change], &[Vec<u8>]),
         applied: Option<u64>,
         ports: &mut PortTable,
     ) {
@@ -119,6 +119,11 @@ impl HubService {
             {
                 self.publish_event(partition, change, first + 2, name, ports);
             }
+        }
+        for (&hub_key, stamp) in
+            self.events.listeners.keys().flat_map(|hub| announced.iter().map(move |stamp| (hub, stamp)))
+        {
+            self.hubs.send(hub_key, &HubEvent::Announced { partition, stamp }, ports);
         }
         let Some(index) = applied else { return };
         self.events.has_unsent = true;
@@ -152,6 +157,9 @@ impl HubService {
             for of_one in found.chunk_by(|a, b| a.0 == b.0) {
                 ids.clear();
                 ids.extend(of_one.iter().map(|(_, id)| id.to_le_bytes()));
+                if let (id @ 1.., rank) = change.stamp {
+                    self.hubs.send(of_one[0].0, &HubEvent::Ranked { partition, id, rank }, ports);
+                }
                 self.hubs.send(
                     of_one[0].0,
                     &HubEvent::Event { partition, index, number, ids, channel, payload },

@@ -128,6 +128,7 @@ impl HubService {
     #[inline(never)]
     pub(in crate::worker) fn after_apply(&mut self, group: &mut Group, ports: &mut PortTable) {
         let (mut changes, has_gap) = (group.take_changes(), group.take_changes_gap());
+        let announced = group.take_announced();
         if has_gap {
             // Any key may have changed, which caches and blocked clients learn as they do of a flush.
             changes.extend((0..DATABASES).map(|database| flush_of(database, group.started_index())));
@@ -152,7 +153,7 @@ impl HubService {
             };
             self.invalidate(partition, &changes, origin_of, ports);
         }
-        self.publish_changes(partition, &changes, has_advanced.then_some(applied), ports);
+        self.publish_changes(partition, (&changes, &announced), has_advanced.then_some(applied), ports);
         if let Some(leader) = self.leader_states.get_mut(&partition) {
             leader.follow_seal(partition, group, &mut self.hubs, ports);
         }
@@ -170,5 +171,6 @@ fn flush_of(database: u8, index: u64) -> Change {
         position: 0,
         number: 0,
         module_command: None,
+        stamp: (0, 0),
     }
 }

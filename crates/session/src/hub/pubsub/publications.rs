@@ -10,9 +10,9 @@ use crate::link::Failure;
 use crate::session::audit::{flush_event, record_unknown};
 use crate::slab::Slab;
 use ringfort_ordered::OrderedMap;
-use ringfort_resp::{ErrorClass, Protocol, ReplyWriter};
+use ringfort_resp::{Command, ErrorClass, Protocol, ReplyWriter, write_command};
 use ringfort_wire::carried::{self, reports};
-use ringfort_wire::hub::{HubRequest, Topic};
+use ringfort_wire::hub::HubRequest;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -344,23 +344,32 @@ impl Hub {
     }
 }
 
-/// The messages in the `list` in front of a reply. If that is the reply to an EXEC, its transaction gets the same sequence numbers
-/// for its PUBLISH and SPUBLISH commands.
+/// The messages in the `list` in front of a reply. If that is the reply to an EXEC with PUBLISH or SPUBLISH commands, its
+/// transaction gets them instead, with the sequence numbers for all.
 fn sequenced_messages(caller: Caller, list: &[u8], clients: &mut impl HubClients) -> Vec<Message> {
-    let mut messages: Vec<_> = carried::publications(list)
-        .map(|(is_shard, channel, payload)| Message::new(is_shard, channel, payload))
-        .collect();
-    let Some(sequence_numbers) = reports::sequence_numbers(list) else { return messages };
-    let session = clients
-        .session(caller.client)
-        .inspect(|session| session.publishers.confirm(caller.ticket, &session.connection.clients));
-    let multi = session.and_then(|session| session.pending_exec(caller.ticket));
-    let of_scripts = messages.iter().map(|message| message.topic == Topic::Shard);
-    let are_shard: Vec<_> = of_scripts.chain(multi.iter().flat_map(|multi| multi.publications())).collect();
-    let mut sequence_counter = SequenceCounter::new(sequence_numbers, &are_shard);
-    messages.iter_mut().for_each(|message| sequence_counter.sequence_number(message));
-    if let Some(multi) = multi {
-        multi.sequence_counter = sequence_counter;
+    let (sequence_numbers, session) = (reports::sequence_numbers(list), clients.session(caller.client));
+    if let Some(session) = session.as_ref().filter(|_| sequence_numbers.is_some()) {
+        session.publishers.confirm(caller.ticket, &session.connection.clients);
     }
-    messages
+    let multi = session.and_then(|session| session.pending_exec(caller.ticket));
+    let of_scripts = carried::publications(list).map(|(is_shard, ..)| is_shard);
+    let are_shard: Vec<_> = of_scripts.chain(multi.iter().flat_map(|multi| multi.publications())).collect();
+    let mut counter =
+        sequence_numbers.map(|numbers| SequenceCounter::new(numbers, &are_shard)).unwrap_or_default();
+    if let Some(multi) = multi.filter(|multi| multi.publications().next().is_some()) {
+        for ((is_shard, channel, payload), place) in carried::publications(list).zip(reports::places(list)) {
+            let (spec, mut whole) =
+                (if is_shard { Command::SPublish } else { Command::Publish }.spec(), Vec::new());
+            write_command(&[spec.name.as_bytes(), channel, payload], &mut whole);
+            multi.script_messages.push((place, spec, whole));
+        }
+        multi.sequence_counter = counter;
+        return Vec::new();
+    }
+    let message = |(is_shard, channel, payload)| {
+        let mut message = Message::new(is_shard, channel, payload);
+        counter.sequence_number(&mut message);
+        message
+    };
+    carried::publications(list).map(message).collect()
 }

@@ -77,6 +77,9 @@ impl Hub {
             }
             self.confirm(caller.client, topic, "subscribe", Some(name), out);
         }
+        if change.places.contains(&EVERYWHERE) {
+            self.events.order.begin_listening(self.now_us);
+        }
         self.changes.push(change);
     }
 

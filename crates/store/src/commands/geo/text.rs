@@ -41,7 +41,7 @@ pub(crate) enum GeoError {
     NoShape(&'static str),
 }
 
-pub(super) fn parse_point(longitude: &[u8], latitude: &[u8]) -> Result<Point, CommandError> {
+pub(crate) fn parse_point(longitude: &[u8], latitude: &[u8]) -> Result<Point, CommandError> {
     let (longitude, latitude) =
         score::parse(longitude).zip(score::parse(latitude)).ok_or(CommandError::NotFloat)?;
     let point = Point { longitude, latitude };

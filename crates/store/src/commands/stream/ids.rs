@@ -43,7 +43,7 @@ pub fn parse_stream_id(text: &[u8]) -> Option<StreamId> {
 }
 
 /// Parses `ms-seq`, or `ms` for `ms-0`, and fails with Redis's error.
-pub(super) fn exact(text: &[u8]) -> Result<StreamId, StreamError> {
+pub(crate) fn exact(text: &[u8]) -> Result<StreamId, StreamError> {
     completed(text, 0)
 }
 

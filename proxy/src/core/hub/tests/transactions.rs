@@ -145,9 +145,8 @@ fn a_transaction_is_finished_and_publishes_even_when_its_client_is_gone() {
     bench.answer_requests(Command::NextSequenceNumbers, &[NEXT_SEQUENCE_NUMBERS]);
     bench.answer_steps(Command::Commit, StepAnswer::Committed);
     bench.answer_steps(Command::Run, StepAnswer::Done);
-    assert_eq!(bench.serve(1), ["1 script", "2 script"]);
-    bench.send_events(1, &[1, 2].map(published));
-    assert_eq!(bench.serve(1), ["3 own"]);
+    assert_eq!(bench.serve(1), ["1 script", "2 script", "3 own"]);
+    bench.send_events(1, &[1, 2, 3].map(published));
     bench.wait(200_000, &[1]);
     bench.answer_steps(Command::Forget, StepAnswer::Done);
     assert!(!bench.proxy.has_transactions());

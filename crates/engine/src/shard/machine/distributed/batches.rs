@@ -24,6 +24,7 @@ use ringfort_wire::distributed::{
     WriteSource, Writes, needs_whole_slots, put_removal,
 };
 use ringfort_wire::entry::{OPS_MAX, Op};
+use ringfort_wire::stamp::Stamp;
 use ringfort_wire::transaction::Commands;
 
 /// Bytes of the keys that a batch may return data from, in one partition. Every replica stores the replies.
@@ -262,11 +263,11 @@ impl PartitionMachine {
         let removals = self.put_removals(&batch.commands, moment_ms, granted, &mut writes);
         let (mut seed, mut count) = (batch.seed, 0);
         for command in Commands(&batch.commands) {
-            (seed, count) = (next_seed(seed), count + 1);
+            (seed, count) = (next_seed(seed), count + usize::from(!Stamp::is_announcement(command)));
             Write::new(seed, None, WriteSource::Command(command)).encode(&mut writes);
         }
-        let room = STORED_BYTES_MAX.saturating_sub(self.decisions.reply_bytes());
-        let replies = Replies::new((batch.reply_bytes != 0).then_some(count), removals, room);
+        let replies =
+            Replies::new((batch.reply_bytes != 0).then_some(count), removals, self.room_for_replies());
         let bytes = self.store.logical_bytes() + member.claim.growth;
         skip::reach_in(place.index, place.position.into());
         // The changes are not those of the client whose step has brought the batch's turn.
@@ -300,6 +301,10 @@ impl PartitionMachine {
         }
         let due = std::iter::from_fn(|| moment.take_due());
         due.map(|due| put_removal(writes, due.database, &due.key, due.expires_at_ms)).count()
+    }
+
+    pub(super) fn room_for_replies(&self) -> usize {
+        STORED_BYTES_MAX.saturating_sub(self.decisions.reply_bytes())
     }
 
     /// Keeps the replies of a batch that has run, if it has any.

@@ -20,7 +20,7 @@ const ENTRY_BYTES: usize = 64;
 const ORDER_BYTES_MAX: usize = 1 << 20;
 
 /// The decisions of one partition.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(in crate::shard::machine) struct Decisions {
     /// The encoded [`Decision`] of each committed attempt.
     committed: OrderedMap<AttemptId, Bytes>,

@@ -25,11 +25,11 @@ use super::claim::Claim;
 use super::decisions::{put_body, take_body};
 use super::name_index::{NameIndex, Place, Rank};
 use super::slots::slots_among;
-use super::{Conditions, HoldOverlay};
+use super::{Conditions, HoldOverlay, Staged};
 use bytes::Bytes;
 use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::PartitionId;
-use ringfort_wire::distributed::{AttemptId, HoldName, OrderedBatch};
+use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, HoldName, OrderedBatch};
 use ringfort_wire::entry::Op;
 use ringfort_wire::frame::{Reader, WireError};
 use std::collections::VecDeque;
@@ -236,7 +236,9 @@ pub(super) enum Due {
     Answer(OpId, Sender, Dismissal),
     /// The batch must be executed, unless it has no hold any more.
     Run(OrderedBatch),
-    /// The `RunShared` at this place must get the replies of a batch.
+    /// The step at this place has committed the staged pieces of an attempt, which must be executed.
+    Pieces(OpId, AttemptId),
+    /// The step at this place must get the replies of a batch or of pieces.
     Replies(OpId, Sender, AttemptId),
 }
 
@@ -247,6 +249,7 @@ pub(crate) struct Queues {
     /// All members but the shared holds.
     by_name: NameIndex,
     shared: sharing::SharedHolds,
+    pub(in crate::shard::machine) staged: Staged,
     /// The holds.
     by_attempt: OrderedSet<(AttemptId, OpId)>,
     /// The members that wait.
@@ -261,10 +264,10 @@ pub(crate) struct Queues {
 }
 
 impl Queues {
-    /// Whether no slot is held or awaited.
+    /// Whether no slot is held or awaited, and no piece is staged.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.members.is_empty()
+        self.members.is_empty() && self.staged.is_empty()
     }
 
     /// Whether a member must be executed, granted or answered before the next operation.
@@ -350,12 +353,13 @@ impl Queues {
     /// The logical bytes that the waiting writes and the attempts with holds may still add.
     #[inline]
     pub(crate) fn growth(&self) -> u64 {
-        self.growth
+        self.growth + self.staged.growth()
     }
 
-    /// The attempt and the home of every hold, granted or waiting.
+    /// The attempt and the home of every hold, granted or waiting, and then of all staged pieces.
     pub(crate) fn attempts(&self) -> impl Iterator<Item = (AttemptId, PartitionId)> {
-        self.members.values().filter_map(Member::hold).map(|hold| (hold.attempt, hold.home))
+        let holds = self.members.values().filter_map(Member::hold);
+        holds.map(|hold| (hold.attempt, hold.home)).chain(self.staged.attempts())
     }
 
     /// The write that has waited longest.
@@ -604,8 +608,11 @@ impl Queues {
         }
     }
 
-    /// Removes an attempt's holds up to `number`, granted or waiting.
+    /// Removes an attempt's holds up to `number`, granted or waiting. Its pieces go with [`ALL_HOLDS`].
     pub(super) fn release(&mut self, attempt: AttemptId, number: u8) {
+        if number == ALL_HOLDS {
+            self.staged.remove(attempt);
+        }
         loop {
             let hold = self.holds_of(attempt).find(|(_, hold)| hold.number <= number);
             match hold.map(|(id, hold)| (id, hold.grant.is_some())) {

@@ -9,12 +9,15 @@ use super::queues::Grant;
 use crate::shard::machine::prefetch::PrefetchedCommands;
 use crate::shard::machine::script::Scripts;
 use crate::shard::machine::transaction::{COMMAND_STEPS, apply_one};
-use crate::shard::machine::{PartitionMachine, REPLY_GONE, SLICES_PER_TURN, parse};
+use crate::shard::machine::{PartitionMachine, REPLY_GONE, SLICES_PER_TURN, follow_stamp, parse};
 use crate::shard::reads::BYTES_PER_STEP;
+use bytes::Bytes;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_store::{ApplyContext, KeyLocation, Store, Task};
 use ringfort_wire::distributed::{StepAnswer, Write, WriteSource, Writes};
 use ringfort_wire::request::CommandBody;
+use ringfort_wire::stamp::Stamp;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -123,15 +126,33 @@ impl PartitionMachine {
             .map(array)
     }
 
-    fn execute_all(
+    /// Executes the [pieces](super::pieces) of a write. Returns the array of their replies, or else the task that ends with it.
+    pub(super) fn execute_pieces(
         &mut self,
         granted: Grants,
-        writes: Writes<'_>,
-        replies: Option<Replies>,
+        mut pieces: VecDeque<Bytes>,
+        reply_bytes_max: usize,
         steps: usize,
-        late_answer: impl Fn(Option<Replies>) -> Vec<u8> + Send + 'static,
-    ) -> Result<Option<Replies>, Task> {
-        let mut progress = Progress {
+    ) -> Result<Vec<u8>, Task> {
+        let has_reply = |write: &Write<'_>| matches!(write.source, WriteSource::Command(command) if !Stamp::is_announcement(command));
+        let count = pieces.iter().flat_map(|piece| Writes::new(piece)).filter(has_reply).count();
+        let mut progress =
+            self.begin_writes(granted, Some(Replies::new(Some(count), 0, reply_bytes_max)), steps);
+        let mut slice = move |store: &mut Store| {
+            while pieces.pop_front_if(|piece| progress.resume(store, piece, steps)).is_some() {
+                (progress.done_bytes, progress.prefetched) = Default::default();
+                // Only a replay has slices without an end.
+                if steps != usize::MAX {
+                    break;
+                }
+            }
+            progress.replies.take_if(|_| pieces.is_empty()).map(|replies| replies.array)
+        };
+        slice(&mut self.store).ok_or_else(|| Task::from_slices(steps, slice))
+    }
+
+    fn begin_writes(&self, granted: Grants, replies: Option<Replies>, steps: usize) -> Progress {
+        Progress {
             granted,
             present: self.conditions(),
             scripts: self.scripts.clone(),
@@ -142,7 +163,18 @@ impl PartitionMachine {
             prefetched: PrefetchedCommands::default(),
             reply: Vec::new(),
             replies,
-        };
+        }
+    }
+
+    fn execute_all(
+        &mut self,
+        granted: Grants,
+        writes: Writes<'_>,
+        replies: Option<Replies>,
+        steps: usize,
+        late_answer: impl Fn(Option<Replies>) -> Vec<u8> + Send + 'static,
+    ) -> Result<Option<Replies>, Task> {
+        let mut progress = self.begin_writes(granted, replies, steps);
         if progress.resume(&mut self.store, writes.as_bytes(), steps.saturating_mul(SLICES_PER_TURN)) {
             return Ok(progress.replies);
         }
@@ -235,6 +267,10 @@ impl Progress {
     ) -> Option<Task> {
         let WriteSource::Command(command) = write.source else { return None };
         let body = CommandBody::decode(command).ok()?;
+        follow_stamp(store, &body);
+        if Stamp::is_announcement(command) {
+            return None;
+        }
         // What a script has done to the partition's scripts travels among its writes.
         if Command::from_u16(body.command)?.is_about_scripts() {
             let (_, command, args) = parse(command)?;

@@ -10,6 +10,7 @@ mod locks;
 mod long_holds;
 mod moment;
 mod overlays;
+mod pieces;
 mod random;
 mod reads;
 mod reserved;

@@ -214,6 +214,10 @@ impl PartitionMachine {
                     self.answer_late(id, sender, &reply, answers);
                 }
                 Due::Run(batch) => self.run_batch(batch, turns.steps).map_err(Some)?,
+                Due::Pieces(place, id) if let Some(running) = self.run_pieces(place, id, turns.steps) => {
+                    return Err(Some(running));
+                }
+                Due::Pieces(..) => {}
                 Due::Replies(id, sender, batch) => {
                     self.replies_of_batch(batch).encode(&mut reply);
                     self.answer_late(id, sender, &reply, answers);

@@ -54,6 +54,8 @@ pub(super) struct ExecRun {
     has_import_failed: bool,
     /// Messages published by the transaction's scripts.
     published: Vec<u8>,
+    /// The number of commands that have begun, if the session must know to which of them each message belongs.
+    begun: Option<usize>,
     /// The writes so far, if this is a [dry run](super::dry_run).
     tried: Option<Box<TriedWrites>>,
 }
@@ -92,6 +94,7 @@ impl ExecRun {
             is_too_large: false,
             has_import_failed: false,
             published: Vec::new(),
+            begun: None,
             tried: None,
         }
     }
@@ -112,6 +115,7 @@ impl ExecRun {
     /// Lets the reply get a sequence number even if no script publishes.
     pub(super) fn ask_for_sequence_number(&mut self, sequence: Sequence, rules: Rules) {
         reports::put_sequence(&mut self.published, sequence, rules.keeps_unconfirmed_runs());
+        self.begun = rules.shares_holds().then_some(0);
     }
 
     /// Replaces the limit on growth, before the first command starts.
@@ -283,6 +287,7 @@ impl ExecRun {
         reply: &mut ReplyWriter<'_>,
     ) -> Result<(), Box<Abort>> {
         self.context.seed = next_seed(self.context.seed);
+        self.begun = self.begun.map(|begun| begun + 1);
         let before = reply.len();
         if let Some(tried) = &mut self.tried {
             tried.begin(command);
@@ -380,6 +385,9 @@ impl ExecRun {
         if let Some((list, reply)) = carried::split(&out[start..]) {
             // The messages must leave room for a reply.
             match self.published.len() + list.len() <= REPLY_BYTES_MAX / 2 {
+                true if let Some(begun) = self.begun => {
+                    reports::put_script(&mut self.published, begun - 1, list)
+                }
                 true => self.published.extend_from_slice(list),
                 false => self.is_too_large = true,
             }

@@ -19,7 +19,8 @@ use ringfort_ring::Slot;
 use ringfort_session::hub::{HUB_CLIENT, InternalCommand};
 use ringfort_session::random::Random;
 use ringfort_session::{
-    ClientCommand, Host as _, InFlight, Mode, PendingReads, Session, Slots, Ticket, clients, meta_requests,
+    ClientCommand, Host as _, InFlight, Mode, OwnedCommand, PendingReads, Session, Slots, Ticket, clients,
+    meta_requests,
 };
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::request::{CommandBody, Status};
@@ -122,6 +123,12 @@ impl Core {
             && !state.is_held
         {
             let Some(command) = state.session.next(&self.cx.view) else { break };
+            if command.is_large() {
+                let (ticket, mut command) = (command.ticket, OwnedCommand::copy(&command));
+                command.divide(state.session.take_pieces(ticket));
+                self.hubs.forward_large(&self.cx, client, command);
+                continue;
+            }
             // Hold a write back while an earlier read of its keys is unanswered, or that read might see it.
             if command.spec.is_write && state.reads.conflicts_with(&command) {
                 state.reads.refine(&command);

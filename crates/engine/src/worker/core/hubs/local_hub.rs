@@ -22,7 +22,7 @@ use ringfort_session::hub::{Hub, HubClients, InternalCommand};
 use ringfort_session::link::{DEADLINE_US, LinkId};
 use ringfort_session::random::Random;
 use ringfort_session::slab::Slab;
-use ringfort_session::{Host as _, Session, Ticket};
+use ringfort_session::{Answer, Host as _, OwnedCommand, Session, Ticket};
 use ringfort_wire::distributed::StepAnswer;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::{ClusterMap, FrameKind, GroupId, WireError, frame};
@@ -32,8 +32,7 @@ const HOME: usize = 0;
 
 impl Hubs {
     pub(crate) fn new(options: &WorkerOptions, shared: &Shared, map: &ClusterMap) -> Self {
-        let parts = [shared.run_id as u64, shared.store_id as u64, options.seed, options.worker.into()];
-        let id = parts.into_iter().fold(0, |id, part| Random::new(id ^ part).next());
+        let id = id_of_worker(options, shared);
         let clients = shared.clients.worker(options.worker.into());
         let mut hub = Hub::new(id, Some(options.node.clone()), DEADLINE_US, clients);
         hub.follow_map(map);
@@ -161,7 +160,10 @@ impl Hubs {
     /// Whether the hub takes part in this turn.
     #[inline]
     pub(crate) fn is_awake(&self, cx: &Context) -> bool {
-        self.hub.is_awake() || self.finisher_requests.len() != 0 || !cx.ports.carried_messages.is_empty()
+        self.hub.is_awake()
+            || self.finisher_requests.len() != 0
+            || self.forwarder.as_ref().is_some_and(|forwarder| forwarder.has_large_commands())
+            || !cx.ports.carried_messages.is_empty()
     }
 
     /// Requests a turn for a client that has commands for the hub.
@@ -251,6 +253,11 @@ impl Hubs {
             cx.time.mark_active();
         }
         self.take_finisher_answers(&mut cx.groups, &mut cx.run_queue);
+        for (client, ticket, reply) in
+            self.forwarder.iter_mut().flat_map(|forwarder| forwarder.take_replies())
+        {
+            cx.ports.client_answer(client, ticket, Answer::in_parts(&reply));
+        }
         // An internal command may have been answered at once, which the hub handles in the next turn.
         self.is_due |= !cx.ports.internal_replies.is_empty();
     }
@@ -286,6 +293,16 @@ impl Hubs {
     pub(crate) fn forward(&mut self, cx: &Context, command: InternalCommand) {
         if let Some(map) = cx.view.map() {
             self.forwarder(cx.options.seed, map).submit(command);
+        }
+    }
+
+    /// Executes a client's command that has pieces.
+    #[cold]
+    pub(crate) fn forward_large(&mut self, cx: &Context, client: u64, command: OwnedCommand) {
+        if let Some(map) = cx.view.map() {
+            let seed = id_of_worker(&cx.options, &cx.shared);
+            self.forwarder(cx.options.seed, map).submit_large(client, command, seed, &cx.clients);
+            self.is_due = true;
         }
     }
 
@@ -329,6 +346,12 @@ impl Hubs {
             }
         }
     }
+}
+
+/// A number that no other worker of any process has.
+fn id_of_worker(options: &WorkerOptions, shared: &Shared) -> u64 {
+    let parts = [shared.run_id as u64, shared.store_id as u64, options.seed, options.worker.into()];
+    parts.into_iter().fold(0, |id, part| Random::new(id ^ part).next())
 }
 
 /// A node's number in links that are real connections, assigned on first use. Never [`HOME`].

@@ -192,7 +192,8 @@ impl Storage {
 pub(crate) fn may_use_reserve(command: &[u8]) -> bool {
     // A transaction that only reads has all logged steps too. One that writes is refused at its `Try`, so it must not share
     // its holds.
-    step_of(command).is_some() && !matches!(Step::decode(command), Ok(Step::Share { .. }))
+    step_of(command).is_some()
+        && !matches!(Step::decode(command), Ok(Step::Share { .. } | Step::Stage { growth: 1.., .. }))
         || matches!(
             CommandBody::decode(command).ok().and_then(|body| Command::from_u16(body.command)),
             // A script must be loaded even if it only reads. Deleting is the way out if the data itself fills the disk.

@@ -96,7 +96,7 @@ fn a_silent_partition_fails_its_later_reads_at_once_and_no_others() {
 }
 
 #[test]
-fn the_piece_of_a_very_large_read_joins_no_run() {
+fn a_very_large_read_joins_no_run() {
     let client = &mut Client::new();
     let keys = ringfort_resp::Limits::default().args_max;
     let command =
@@ -104,5 +104,10 @@ fn the_piece_of_a_very_large_read_joins_no_run() {
     client.session.push_input(command.as_bytes());
     assert_eq!(client.take(), "get a; get b");
     client.session.resume();
-    assert_eq!([client.take(), client.answer(0, ONE), client.answer(1, ONE)], ["", "", "exists k k k k"]);
+    assert_eq!([client.take(), client.answer(0, ONE), client.answer(1, ONE)], ["", "", ""]);
+    let mut later_turns = (0..200).map(|_| {
+        client.session.resume();
+        client.take()
+    });
+    assert_eq!(later_turns.find(|taken| !taken.is_empty()).unwrap(), "exists k k k k");
 }

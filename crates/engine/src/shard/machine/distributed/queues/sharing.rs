@@ -129,6 +129,10 @@ impl Queues {
         self.shared.bytes
     }
 
+    pub(in crate::shard) fn has_shared_holds(&self) -> bool {
+        !self.shared.homes.is_empty()
+    }
+
     /// Whether a shared hold conflicts with `name`.
     #[inline]
     pub(in crate::shard::machine::distributed) fn is_shared(&self, name: HoldName) -> bool {
