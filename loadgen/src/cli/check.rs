@@ -70,7 +70,8 @@ pub(super) struct Args {
     #[arg(long)]
     transactions: bool,
     /// Also check that the server has the order of one Redis: pipelines keep their order over all keys, no write takes
-    /// effect behind a failed one, and MSET, MGET, DEL and EXISTS are atomic. Needs a proxy or a single server. Fails under
+    /// effect behind a failed one, and MSET, MGET, DEL and EXISTS are atomic. Many clients contend for a few popular keys,
+    /// through all the given addresses. Needs a proxy or a single server. Fails under
     /// 'pipeline-order key' or 'atomic-multikey no'. Exits with 1 unless each kind of request succeeded
     #[arg(long)]
     order: bool,

@@ -11,7 +11,7 @@ use crate::server::{Answer, Data, Fault, array, bulk, serve, serve_with};
 /// The flaw affects one plain write in this many.
 const ONE_OF: u64 = 25;
 /// A run ends after this many plain writes, which take a few rounds.
-const ENOUGH_WRITES: u64 = 500;
+const ENOUGH_WRITES: u64 = 1500;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Flaw {
@@ -26,6 +26,10 @@ enum Flaw {
     GoesOnAfterUnknown,
     /// Sets only the first two keys of an MSET.
     Tears,
+    /// Answers a SET at once, but shows its value only after the next one of that key.
+    DelaysSets,
+    /// Lets the last key of an MSET keep its value, as if that key had ordered two of them differently.
+    ReordersMSets,
 }
 
 type Words = Vec<Vec<u8>>;
@@ -34,6 +38,8 @@ type Words = Vec<Vec<u8>>;
 struct Server {
     /// The lists, by database and key. A string is a list of one value.
     keys: OrderedMap<(u8, Vec<u8>), Words>,
+    /// The reply that a GET of each key would have got before its last SET.
+    overwritten: OrderedMap<Vec<u8>, Vec<u8>>,
     others: Data,
     writes: u64,
 }
@@ -56,7 +62,12 @@ impl Server {
             (name, _) if name != b"SELECT" && !String::from_utf8_lossy(&args[1]).contains(":order") => {
                 return self.others.execute(args, Fault::None);
             }
-            (b"RPUSH" | b"MSET", _) => return self.write(session, args, flaw),
+            (b"RPUSH" | b"MSET" | b"SET", _) => return self.write(session, args, flaw),
+            (b"GET", _) if flaw == Flaw::DelaysSets => {
+                return Answer::Reply(
+                    self.overwritten.get(&args[1]).cloned().unwrap_or_else(|| b"$-1\r\n".to_vec()),
+                );
+            }
             _ => return Answer::Reply(self.execute(session, args)),
         }
         Answer::Reply(b"+OK\r\n".to_vec())
@@ -78,6 +89,16 @@ impl Server {
             _ if flaw == Flaw::Tears && args[0] == b"MSET" => {
                 Answer::Reply(self.execute(session, &args[..5]))
             }
+            _ if flaw == Flaw::ReordersMSets && args[0] == b"MSET" => {
+                let last = args.len() - 2;
+                let exists = self.keys.contains_key(&(0, args[last].clone()));
+                Answer::Reply(self.execute(session, if exists { &args[..last] } else { args }))
+            }
+            _ if args[0] == b"SET" => {
+                let old = self.execute(session, &[b"GET".to_vec(), args[1].clone()]);
+                self.overwritten.insert(args[1].clone(), old);
+                Answer::Reply(self.execute(session, args))
+            }
             _ => Answer::Reply(self.execute(session, args)),
         }
     }
@@ -91,14 +112,15 @@ impl Server {
                 session.database = String::from_utf8_lossy(&args[1]).parse().expect("a database");
                 return b"+OK\r\n".to_vec();
             }
-            b"MSET" => {
+            b"MSET" | b"SET" => {
                 self.keys.extend(args[1..].chunks(2).map(|pair| (key(&pair[0]), pair[1..].to_vec())));
                 return b"+OK\r\n".to_vec();
             }
-            b"MGET" => {
+            name @ (b"MGET" | b"GET") => {
                 let get =
                     |key| self.keys.get(&key).map_or_else(|| b"$-1\r\n".to_vec(), |list| bulk(&list[0]));
-                return array(keys.map(get).collect());
+                let values: Vec<_> = keys.map(get).collect();
+                return if name == b"GET" { values.concat() } else { array(values) };
             }
             b"LRANGE" => {
                 return array(
@@ -159,6 +181,18 @@ fn a_write_behind_a_failed_one_is_flagged() {
 fn half_an_mset_is_flagged() {
     let (report, _) = check(Flaw::Tears);
     assert!(complains(&report, "only some keys of an MSET"), "{report:?}");
+}
+
+#[test]
+fn an_old_value_of_a_popular_key_is_flagged() {
+    let (report, _) = check(Flaw::DelaysSets);
+    assert!(!report.is_clean() && report.violations.iter().any(|text| text.contains(") GET ")), "{report:?}");
+}
+
+#[test]
+fn popular_keys_that_disagree_about_the_last_mset_are_flagged() {
+    let (report, _) = check(Flaw::ReordersMSets);
+    assert!(complains(&report, "GET p,q,r,s -> "), "{report:?}");
 }
 
 #[test]

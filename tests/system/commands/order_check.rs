@@ -10,7 +10,9 @@ fn the_checker_finds_one_order_unless_the_weaker_one_is_chosen() {
     let cluster = Cluster::start(Options { workers: 2, ..Options::default() });
     cluster.wait_until_the_map_has_spread();
     let brief = cluster.check_options(Duration::from_millis(500));
-    let options = check::Options { checks_order: true, clients: 1, keys: 8, ..brief };
+    let proxies = cluster.addresses.iter().map(|node| node.proxy).chain([cluster.proxy_address]);
+    let targets = proxies.map(|proxy| proxy.to_string()).collect();
+    let options = check::Options { targets, checks_order: true, clients: 1, keys: 8, ..brief };
     let run = || check::run(&options, std::future::pending()).expect("the check runs");
     eventually("every kind of request", DEADLINE, || {
         let report = run();

@@ -4,11 +4,12 @@
 //! All clients work on the few lists of one *round*. A full round is replaced, read a final time, checked and deleted.
 //! So the lists stay short, and at most two rounds are in memory.
 //!
-//! The check of the [`order`] has rounds of its own. It adds [`groups`] of strings, and demands more of a pipeline.
+//! The check of the [`order`] has rounds of its own. It adds [`groups`] of strings and [`registers`], and demands more of a pipeline.
 
 mod client;
 mod groups;
 mod order;
+mod registers;
 mod request;
 
 use std::cell::RefCell;
@@ -42,7 +43,7 @@ pub(super) type SharedRound = Rc<RefCell<Round>>;
 pub(super) struct Round {
     /// The start of the lists' keys. It has no hash tag.
     prefix: String,
-    /// The last value that was given to an append.
+    /// The last value that was given to an append or a register.
     last_value: u64,
     groups: Groups,
     /// Whether a pipeline must keep its order over all keys, and not only for each one.
@@ -62,6 +63,11 @@ impl Round {
         Rc::new(RefCell::new(Self { prefix, is_ordered: true, ..Self::default() }))
     }
 
+    /// The number of registers that the round uses.
+    fn registers(&self) -> usize {
+        if self.is_ordered { registers::REGISTERS.len() } else { 0 }
+    }
+
     /// Whether the round takes more operations.
     pub(super) fn has_room(&self) -> bool {
         self.history.len() < OPERATIONS_MAX
@@ -69,7 +75,9 @@ impl Round {
 
     /// Checks the history. Returns the counts of its violations, and their descriptions.
     fn check(&self) -> (Violations, Vec<String>) {
-        let (violations, mut counts) = (serial::check(&self.history), Violations::default());
+        let mut history = self.history.clone();
+        registers::add_unseen_writes(&mut history);
+        let (violations, mut counts) = (serial::check(&history), Violations::default());
         for violation in &violations {
             *match violation.anomaly {
                 Anomaly::LostAppend => &mut counts.lost,

@@ -6,6 +6,7 @@ use ringfort_resp::reply::Value;
 use ringfort_resp::{counted, write_command};
 
 use super::groups::{self, CREATED, DELETED, Verb};
+use super::registers::{self, ABSENT, REGISTERS};
 use super::{LISTS, Round};
 use crate::check::client::is_refusal;
 use crate::serial::{Operation, Outcome, Step};
@@ -13,6 +14,9 @@ use ringfort_load::rng::Rng;
 
 /// Maximum number of commands on keys in one transaction.
 const COMMANDS_MAX: usize = 5;
+
+const UNFIT: &str = "the replies do not fit the commands";
+const TORN: &str = "a read found only some keys of an MSET or DEL";
 
 /// A transaction, or one plain command.
 #[derive(Debug)]
@@ -32,6 +36,11 @@ enum Command {
     Group(Verb, usize),
     /// DEL of whatever is left of a group after its round.
     DeleteGroup(usize),
+    /// SET or MSET of a value, for the register with this index in [`REGISTERS`].
+    Set(usize, u64),
+    /// GET or MGET of a register.
+    Get(usize),
+    DeleteRegister(usize),
 }
 
 /// What the commands of a request are drawn from.
@@ -65,16 +74,28 @@ impl Request {
         Self::new(is_transaction, (0..count).map(|_| Command::draw(mix, round, rng)))
     }
 
-    /// A plain read of each list and group.
-    pub(super) fn read_all(round: &Round) -> Vec<Self> {
-        let groups = (0..round.groups.count()).map(|group| Command::Group(Verb::MGet, group));
-        (0..LISTS.len()).map(Command::Read).chain(groups).map(Self::plain).collect()
+    /// Draws a plain command on a register.
+    pub(super) fn draw_on_register(writes_percent: u64, round: &mut Round, rng: &mut Rng) -> Self {
+        let register = rng.index(REGISTERS.len());
+        if rng.below(100) >= writes_percent {
+            return Self::plain(Command::Get(register));
+        }
+        round.last_value += 1;
+        Self::plain(Command::Set(register, round.last_value))
     }
 
-    /// A plain DEL of each list and group.
+    /// A plain read of each list, group and register.
+    pub(super) fn read_all(round: &Round) -> Vec<Self> {
+        let groups = (0..round.groups.count()).map(|group| Command::Group(Verb::MGet, group));
+        let registers = (0..round.registers()).map(Command::Get);
+        (0..LISTS.len()).map(Command::Read).chain(groups).chain(registers).map(Self::plain).collect()
+    }
+
+    /// A plain DEL of each list, group and register.
     pub(super) fn delete_all(round: &Round) -> Vec<Self> {
         let groups = (0..round.groups.count()).map(Command::DeleteGroup);
-        (0..LISTS.len()).map(Command::Delete).chain(groups).map(Self::plain).collect()
+        let registers = (0..round.registers()).map(Command::DeleteRegister);
+        (0..LISTS.len()).map(Command::Delete).chain(groups).chain(registers).map(Self::plain).collect()
     }
 
     fn plain(command: Command) -> Self {
@@ -123,6 +144,13 @@ impl Request {
                 Command::Delete(list) => write_command(&[b"DEL".as_slice(), &key(list)], out),
                 Command::Group(verb, group) => encode_on_group(verb, group, round, out),
                 Command::DeleteGroup(group) => encode_on_group(Verb::Del, group, round, out),
+                Command::Set(register, value) => {
+                    encode_on_register(["SET", "MSET"], register, Some(value), round, out)
+                }
+                Command::Get(register) => encode_on_register(["GET", "MGET"], register, None, round, out),
+                Command::DeleteRegister(register) => {
+                    encode_on_register(["DEL"; 2], register, None, round, out)
+                }
             }
         }
         if self.is_transaction {
@@ -176,12 +204,21 @@ impl Request {
 
     /// Lets an operation name its real commands, if its steps only stand for them.
     fn described(&self, operation: Operation, results: &[Value]) -> Operation {
-        Operation { description: self.has_group().then(|| self.describe(results)), ..operation }
+        let has_register = matches!(self.commands[..], [Command::Set(..) | Command::Get(_)]);
+        Operation {
+            description: (has_register || self.has_group()).then(|| self.describe(results)),
+            ..operation
+        }
     }
 
     fn describe(&self, results: &[Value]) -> String {
         let describe = |(index, command): (usize, &Command)| match results.get(index) {
             None | Some(Value::Simple(_)) => command.to_string(),
+            Some(found) if matches!(command, Command::Get(_)) => {
+                let show =
+                    |value| number(value).map_or_else(|| "nil".to_owned(), |number| number.to_string());
+                format!("{command} -> {}", values_of(found).iter().map(show).collect::<Vec<_>>().join(","))
+            }
             Some(Value::Integer(number)) => format!("{command} -> {number}"),
             Some(Value::Array(values)) => format!("{command} -> {}", counted(present(values), "value")),
             Some(other) => format!("{command} -> {other:?}"),
@@ -190,13 +227,18 @@ impl Request {
     }
 
     fn steps(&self, round: &Round, results: &[Value], invoked: u64) -> Result<Vec<Step>, &'static str> {
-        const UNFIT: &str = "the replies do not fit the commands";
-        let number = |value: &Value| std::str::from_utf8(value.as_bytes()?).ok()?.parse().ok();
         let mut steps = Vec::new();
         for (&command, result) in self.commands.iter().zip(results) {
             match (command, result) {
                 (Command::Select(_), Value::Simple(_))
-                | (Command::Delete(_) | Command::DeleteGroup(_), Value::Integer(_)) => {}
+                | (
+                    Command::Delete(_) | Command::DeleteGroup(_) | Command::DeleteRegister(_),
+                    Value::Integer(_),
+                ) => {}
+                (Command::Set(register, value), Value::Simple(_)) => {
+                    steps.push(registers::write(register, value))
+                }
+                (Command::Get(register), found) => steps.push(register_read(register, values_of(found))?),
                 (Command::Append(list, value), Value::Integer(length)) => {
                     let length = Some(usize::try_from(*length).map_err(|_| UNFIT)?);
                     steps.push(Step::Append { key: name(list), value, length });
@@ -249,7 +291,11 @@ impl Command {
         match self {
             Self::Select(database) => database,
             Self::Append(list, _) | Self::Read(list) | Self::Delete(list) => LISTS[list].0,
-            Self::Group(..) | Self::DeleteGroup(_) => 0,
+            Self::Group(..)
+            | Self::DeleteGroup(_)
+            | Self::Set(..)
+            | Self::Get(_)
+            | Self::DeleteRegister(_) => 0,
         }
     }
 
@@ -259,6 +305,7 @@ impl Command {
             Self::Append(list, value) => Some(Step::Append { key: name(list), value, length: None }),
             Self::Group(Verb::MSet, group) => Some(group_write(group, CREATED)),
             Self::Group(Verb::Del, group) => Some(group_write(group, DELETED)),
+            Self::Set(register, value) => Some(registers::write(register, value)),
             _ => None,
         }
     }
@@ -273,6 +320,9 @@ impl fmt::Display for Command {
             Self::Delete(list) => write!(f, "DEL {}", name(list)),
             Self::Group(verb, group) => write!(f, "{} {}", verb.name(), group_name(group)),
             Self::DeleteGroup(group) => write!(f, "DEL {}", group_name(group)),
+            Self::Set(register, value) => write!(f, "SET {} {value}", registers::name(register)),
+            Self::Get(register) => write!(f, "GET {}", registers::name(register)),
+            Self::DeleteRegister(register) => write!(f, "DEL {}", registers::name(register)),
         }
     }
 }
@@ -297,9 +347,49 @@ fn group_read(round: &Round, group: usize, found: usize, invoked: u64) -> Result
     let values = match found {
         0 => round.groups.list_if_absent(group, invoked),
         groups::KEYS => Some(vec![CREATED]),
-        _ => return Err("a read found only some keys of an MSET or DEL"),
+        _ => return Err(TORN),
     };
     Ok(values.map(|values| Step::Read { key: group_name(group), values }))
+}
+
+/// Encodes a command on all keys of a register. It has the first of the `names` for one key, and the second for several.
+fn encode_on_register(
+    names: [&str; 2],
+    register: usize,
+    value: Option<u64>,
+    round: &Round,
+    out: &mut Vec<u8>,
+) {
+    let keys = REGISTERS[register];
+    let mut words = vec![names[usize::from(keys.len() > 1)].to_owned()];
+    for key in keys {
+        words.push(format!("{}:{key}", round.prefix));
+        words.extend(value.map(|value| value.to_string()));
+    }
+    write_command(&words, out);
+}
+
+/// The step of a read that has found these values in the keys of a register.
+fn register_read(register: usize, found: &[Value]) -> Result<Step, &'static str> {
+    let value = |found| if matches!(found, &Value::Null) { Some(ABSENT) } else { number(found) };
+    let values: Vec<_> = found.iter().map(value).collect::<Option<_>>().ok_or(UNFIT)?;
+    if values.len() != REGISTERS[register].len() {
+        return Err(UNFIT);
+    }
+    if values.iter().all(|value| *value == values[0]) {
+        Ok(registers::read(register, values[0]))
+    } else {
+        Err(TORN)
+    }
+}
+
+/// The values in a reply to GET or MGET.
+fn values_of(reply: &Value) -> &[Value] {
+    reply.elements().unwrap_or(std::slice::from_ref(reply))
+}
+
+fn number(value: &Value) -> Option<u64> {
+    std::str::from_utf8(value.as_bytes()?).ok()?.parse().ok()
 }
 
 fn present(values: &[Value]) -> usize {
