@@ -96,11 +96,10 @@ impl Limits {
                 || urgent.requests == 0)
     }
 
-    /// Whether a lane that uses `by_lane` of its link may send an ordinary request of `bytes` bytes on the credit of urgent
-    /// ones. Such a request may wait for a slot, so half of that credit stays with the steps that free slots.
-    pub(crate) fn can_borrow(&self, in_flight: Used, by_lane: Used, bytes: usize) -> bool {
-        by_lane.requests == 0
-            && bytes <= SMALL_URGENT_BYTES
+    /// Whether a write of `bytes` bytes may use the credit of urgent requests, of which `urgent` is in use. Such a write may
+    /// wait for a slot, so half of the requests and most of the bytes stay with the steps that free slots.
+    pub(crate) fn can_borrow(&self, in_flight: Used, urgent: Used, bytes: usize) -> bool {
+        (bytes <= SMALL_URGENT_BYTES || urgent.bytes + bytes <= self.credit_bytes / 8)
             && in_flight.requests + URGENT_REQUESTS / 2
                 < (self.credit_requests + URGENT_REQUESTS).min(CREDIT_REQUESTS)
     }

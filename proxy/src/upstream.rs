@@ -220,7 +220,7 @@ struct Partition {
     leader: Option<usize>,
     /// End of the backoff. Nothing is sent before this time.
     resume_at_us: u64,
-    /// The deadline of the newest `Hold`. Until then the lane may have one to send.
+    /// The deadline of the newest `Hold`; 0 if there has been none. Until that is past, the lane may have one to send.
     holds_until_us: u64,
     /// Whether the partition is in `Upstream::ready`.
     is_ready: bool,

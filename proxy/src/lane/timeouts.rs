@@ -16,6 +16,11 @@ pub(crate) struct Expired<O> {
 }
 
 impl<O> Lane<O> {
+    /// Whether the calls with this deadline have timed out.
+    pub(crate) fn is_past(&self, deadline_us: u64, now_us: u64) -> bool {
+        deadline_us.max(self.backpressure.postponed_until_us) <= now_us
+    }
+
     /// Removes and returns the calls that are past their deadline.
     pub(crate) fn expire(&mut self, now_us: u64) -> Expired<O> {
         let mut expired = Expired { not_executed: Vec::new(), unknown: Vec::new(), has_skips: false };

@@ -44,6 +44,20 @@ impl<O> Lane<O> {
         Some(Outgoing { kind, ..self.outgoing(what) })
     }
 
+    /// Like [`Self::next_request`], but leaves the reads.
+    pub(crate) fn next_write(
+        &mut self,
+        now_us: u64,
+        has_room: impl Fn(usize) -> bool,
+    ) -> Option<Outgoing<'_>> {
+        if self.is_probing() {
+            return None;
+        }
+        let what = self.choose(now_us, &has_room, &|_| false)?;
+        self.count_sent(now_us);
+        Some(self.outgoing(what))
+    }
+
     /// Ends a round in which the leader has `rejected` a request. The other urgent requests in flight stay there, and
     /// belong to the new round: the leader has queued them, and further copies would keep its queue full.
     pub(crate) fn restart_round_at_leader(&mut self, rejected: What) {

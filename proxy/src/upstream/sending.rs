@@ -70,10 +70,10 @@ impl Upstream {
         if self.partitions[usize::from(p)].lane.has_urgent() && !self.send_urgent(p, id) {
             return;
         }
-        let Partition { lane, number, holds_until_us, .. } = &mut self.partitions[usize::from(p)];
+        let Partition { lane, number, .. } = &mut self.partitions[usize::from(p)];
         let link = &mut self.nodes[id.node].links[usize::from(id.worker)];
         for _ in 0..LANE_QUANTUM {
-            let (is_starved, is_urgent) = (Cell::new(false), Cell::new(false));
+            let is_starved = Cell::new(false);
             let (round, rewinds) = (lane.round(), lane.rewinds());
             let (used, limits) = (link.used, &self.limits);
             let used_by_lane = link.used_by_lane.get(usize::from(p)).copied().unwrap_or_default();
@@ -82,26 +82,21 @@ impl Upstream {
                 let bytes = REQUEST_BYTES + command_bytes;
                 if limits.has_credit(used, bytes, Holder::Link) {
                     // A lane that has used up its own share is not starved: one of its own replies will wake it.
-                    is_urgent.set(false);
                     return must_send || limits.is_within_share(used, used_by_lane, bytes);
                 }
-                // The requests that fill the link may all be waiting for a slot, whose transaction needs a hold in this
-                // partition to go on.
-                is_urgent.set(self.now_us < *holds_until_us && limits.can_borrow(used, used_by_lane, bytes));
-                is_starved.set(!is_urgent.get());
-                is_urgent.get()
+                is_starved.set(true);
+                false
             });
             let Some(request) = request else {
                 if is_starved.get() {
                     link.wake_for_credit(p);
+                    self.send_borrowing(p, id);
+                } else if lane.is_drained() {
+                    return;
                 }
-                if !lane.is_drained() {
-                    self.send_lone(p, id);
-                }
-                return;
+                return self.send_lone(p, id);
             };
-            let credit = if is_urgent.get() { Credit::Urgent } else { Credit::Lane };
-            let flight = Flight::new(id, p, (round, rewinds), &request, credit, self.now_us);
+            let flight = Flight::new(id, p, (round, rewinds), &request, Credit::Lane, self.now_us);
             link.send(*number, flight, &request, &mut self.flights);
             if lane.is_drained() {
                 return;
@@ -109,6 +104,28 @@ impl Upstream {
         }
         // The quantum is used up. Continue after the other lanes.
         self.make_ready(p);
+    }
+
+    /// Sends the next write of lane `p` on the credit of urgent requests, if it may be a `Hold` or stand in front of one.
+    ///
+    /// The requests that fill link `id` may all wait for a transaction that needs this `Hold` to go on. That includes the
+    /// lane's own reads: after a change of leader, a hold may be granted while its answer is still to be asked for.
+    #[inline(never)]
+    fn send_borrowing(&mut self, p: u16, id: LinkId) {
+        let Partition { lane, number, holds_until_us, .. } = &mut self.partitions[usize::from(p)];
+        let link = &mut self.nodes[id.node].links[usize::from(id.worker)];
+        let (round, rewinds) = (lane.round(), lane.rewinds());
+        // Writes that are reported to wait for a long hold do not count here.
+        let is_idle = link.used_by_lane.get(usize::from(p)).is_none_or(|used| used.requests == 0);
+        let has_room = |bytes| self.limits.can_borrow(link.used, link.used_by_urgent, REQUEST_BYTES + bytes);
+        if *holds_until_us != 0
+            && !lane.is_past(*holds_until_us, self.now_us)
+            && (is_idle || !lane.has_writes_in_flight())
+            && let Some(request) = lane.next_write(self.now_us, has_room)
+        {
+            let flight = Flight::new(id, p, (round, rewinds), &request, Credit::Urgent, self.now_us);
+            link.send(*number, flight, &request, &mut self.flights);
+        }
     }
 
     /// Sends the [lone requests](crate::lane::Lane::next_lone) of lane `p` on link `id`.

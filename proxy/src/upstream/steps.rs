@@ -45,3 +45,46 @@ impl Upstream {
         self.now_us
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::Limits;
+    use ringfort_wire::hello::Channel;
+    use ringfort_wire::{Reply, Request, RequestKind, Status, frame};
+
+    const LINK: LinkId = LinkId { node: 0, worker: 0 };
+
+    /// The ids and kinds of the requests that leave now.
+    fn send(upstream: &mut Upstream) -> Vec<(u64, RequestKind)> {
+        upstream.send(&mut Vec::new());
+        let (output, mut requests) = (core::mem::take(upstream.link_output(LINK).unwrap()), Vec::new());
+        let mut rest = &output[..];
+        while let Some(frame) = frame::next(rest, Channel::Requests).unwrap() {
+            let request = Request::decode(frame.body).unwrap();
+            requests.push((request.id, request.kind));
+            rest = &rest[frame.consumed..];
+        }
+        requests
+    }
+
+    #[test]
+    fn a_hold_is_sent_again_although_a_read_that_waits_for_it_has_taken_the_credit() {
+        let mut upstream = Upstream::new(1, 5_000_000);
+        upstream.set_limits(Limits { credit_bytes: 1, ..Limits::default() });
+        upstream.update_map(crate::testing::map(1, 16));
+        upstream.link_up(LINK, 1);
+        upstream.partitions[0].lane.opened(1);
+        upstream
+            .submit_step(StepOrigin { attempt: 1, partition: PartitionId(0), step: Command::Hold }, vec![0]);
+        let [(hold, RequestKind::Write)] = send(&mut upstream)[..] else { panic!("the hold has not left") };
+        let read = Call { origin: Origin::Abandoned, deadline_us: 5_000_000, body: vec![0] };
+        upstream.partitions[0].lane.push_read(read, ReadOrder::default());
+
+        upstream.handle_reply(LINK, &Reply { id: hold, status: Status::Retry });
+        upstream.set_now(100_000);
+        let kinds: Vec<_> = send(&mut upstream).into_iter().map(|(_, kind)| kind).collect();
+        assert_eq!(kinds, [RequestKind::Read, RequestKind::Write]);
+        upstream.check_invariants();
+    }
+}
