@@ -405,7 +405,7 @@ impl Coordinator {
                     transaction.deadlines.note_failure(now_us);
                 } else if step.spec().is_write {
                     let (round_us, is_first_of_several) = attempt.round(now_us);
-                    self.patience.observe(round_us, is_first_of_several && step != Command::Hold, now_us);
+                    self.patience.observe(round_us, is_first_of_several, step == Command::Hold, now_us);
                 }
                 let end =
                     attempt.answer(p, bytes, &self.environment, &mut transaction.plan, &mut self.output);
