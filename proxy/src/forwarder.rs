@@ -23,7 +23,10 @@ use ringfort_wire::request::ReplyPart;
 use ringfort_wire::working::Working;
 use ringfort_wire::{ClusterMap, FrameKind, Reply, Status, WireError};
 
-/// How long a finisher's step is retried, in µs. Its finisher may have stopped leading, and sends it again otherwise.
+/// How long a step is retried while its lane reaches no leader, in µs. That outlasts an election. The finisher then lets
+/// another node try, which may have a link to that leader.
+const UNREACHABLE_DEADLINE_US: u64 = 3_500_000;
+/// How long a finisher's step is retried otherwise, in µs. Its finisher may have stopped leading, and sends it again otherwise.
 ///
 /// The time starts again whenever the leader of the step's partition reports that it is working. Otherwise a long script
 /// would look like a broken link, for which the finisher gives up its leadership.
@@ -50,6 +53,7 @@ impl Forwarder {
             step_answers: Vec::new(),
             coordinator: None,
         };
+        forwarder.upstream.unreachable_discount_us = STEP_DEADLINE_US - UNREACHABLE_DEADLINE_US;
         forwarder.follow_map(map);
         forwarder
     }
@@ -261,6 +265,16 @@ mod tests {
     use super::*;
     use ringfort_wire::distributed::{AttemptId, Step};
     use ringfort_wire::working::Overdue;
+
+    #[test]
+    fn a_step_that_reaches_no_leader_times_out_sooner() {
+        let mut forwarder = Forwarder::new(1, &crate::testing::map(1, 16));
+        forwarder.submit_step(PartitionId(0), Step::Resolve { id: AttemptId::new(1, 1) }.encode(), 7, 0);
+        forwarder.turn(UNREACHABLE_DEADLINE_US - SWEEP_US, |_, _, _| ());
+        assert_eq!(forwarder.take_step_answers(), []);
+        forwarder.turn(UNREACHABLE_DEADLINE_US, |_, _, _| ());
+        assert_eq!(forwarder.take_step_answers(), [(7, None)]);
+    }
 
     #[test]
     fn a_step_times_out_only_after_its_leader_stops_reporting_work() {

@@ -248,6 +248,8 @@ pub(crate) struct Upstream {
     connections: connections::ConnectionNumbers,
     /// How long a command may take, in µs. This is a duration, unlike the deadline of a call.
     deadline_us: u64,
+    /// By how much sooner the calls of a lane time out if it does not reach its leader, in µs.
+    pub(crate) unreachable_discount_us: u64,
     /// No deadline is postponed beyond this time.
     postponable_until_us: u64,
     now_us: u64,
@@ -304,6 +306,7 @@ impl Upstream {
             random: Random::new(seed),
             connections: connections::ConnectionNumbers::default(),
             deadline_us,
+            unreachable_discount_us: 0,
             postponable_until_us: u64::MAX,
             now_us: 0,
             process_info: ProcessInfo::default(),

@@ -1,6 +1,7 @@
 //! Notices silent nodes, and fails the calls that are past their deadline.
 
 use super::{Next, Origin, Upstream};
+use ringfort_ring::PartitionId;
 use ringfort_session::link::{Failure, LANE_SILENCE_US};
 
 /// A node may be silent for one more µs for so many bytes of steps in flight. Sending a large `Commit` again would only make
@@ -18,8 +19,10 @@ impl Upstream {
         // Bundles first: their parts return to the lanes, where an expired one fails in this same sweep.
         self.sweep_bundles();
         for p in 0..self.partitions.len() as u16 {
+            let is_discounted = self.unreachable_discount_us != 0 && !self.is_reachable(PartitionId(p));
+            let discount_us = if is_discounted { self.unreachable_discount_us } else { 0 };
             let partition = &mut self.partitions[usize::from(p)];
-            let expired = partition.lane.expire(self.now_us);
+            let expired = partition.lane.expire(self.now_us + discount_us);
             let owner = partition.owners.start;
             let is_silent = self.is_silent(p);
             if is_silent || expired.has_skips {
