@@ -21,6 +21,7 @@ mod observe;
 mod patience;
 mod plan;
 mod sharing;
+mod slow_links;
 mod split;
 mod stamps;
 #[cfg(test)]
@@ -134,6 +135,8 @@ struct Transaction {
     announced: Option<Box<announce::Announced>>,
     /// How often it has paused because eviction found no room.
     pauses: u8,
+    /// `Some` once it has met a [slow link](slow_links).
+    yielded: Option<Box<slow_links::Yielded>>,
     /// Whether a batch with shared holds was answered at its commit, and only has to run.
     is_answered: bool,
     plan: Plan,
@@ -202,7 +205,7 @@ pub(crate) struct Coordinator {
     pub(crate) held_slots: held_slots::HeldSlots,
     /// The stopped scripts, each with the time at which its reply is due, and that reply.
     delayed_errors: VecDeque<(u64, Transaction, Vec<u8>)>,
-    /// The transactions that wait for eviction, each after the time at which it starts again.
+    /// The transactions that wait for eviction or a slow link, each after the time at which it starts again.
     paused: Vec<(u64, Transaction)>,
     /// The transactions that wait for [memory] for their replies.
     awaiting_memory: VecDeque<Transaction>,
@@ -314,6 +317,7 @@ impl Coordinator {
             deadlines: deadlines::Deadlines::default(),
             announced: None,
             pauses: 0,
+            yielded: None,
             is_answered: false,
             plan,
             memory,

@@ -24,6 +24,7 @@
 
 mod answer;
 pub mod copied_keys;
+mod known_blocks;
 mod long_holds;
 mod moment;
 mod names;
@@ -32,6 +33,7 @@ mod try_options;
 mod writes;
 
 pub use answer::StepAnswer;
+pub use known_blocks::KnownBlocks;
 pub use long_holds::{
     Announcement, ExecutionState, HoldReport, SCRIPT_TIME_LIMIT, UNKILLABLE_BUSY, WAITING_REQUESTS_MAX,
 };

@@ -10,6 +10,7 @@
 //! | 3 | partition (2), then 3 (1): [`Working::Unkillable`] |
 //! | 8 | id of a request |
 //! | 9 | id of an [accepted](Working::Accepted) write (8), then 1 (1); sent once |
+//! | 9 | id of a request whose reply is [late](Working::Late) (8), then 2 (1) |
 //! | 15 | [`Timing`]: a turn (0), reads (1) or writes (2); partition (2); queue, commit and execution, µs (4 each); sent once |
 //! | over 16 | a report of held slots; see `distributed/long_holds.rs` |
 
@@ -29,6 +30,9 @@ pub enum Working {
     /// The large reply to this request is being sent, or waits for its turn on the link. Or the request waits
     /// for a slot that a transaction holds.
     Request(u64),
+    /// Like [`Working::Request`], if the link has more large replies than it will carry in a few tenths of a second. Only
+    /// proxies that know feature level 11 get it.
+    Late(u64),
     /// The leader has this [marked](crate::request::CommandBody::mark_acceptable) write in its log, and expects the reply
     /// OK. The proxy may answer its client now. The request's reply still follows, and returns its credit.
     Accepted(u64),
@@ -136,6 +140,10 @@ impl Working {
                 out.extend_from_slice(&id.to_le_bytes());
                 out.push(1);
             }
+            Self::Late(id) => {
+                out.extend_from_slice(&id.to_le_bytes());
+                out.push(2);
+            }
             Self::Timing(timing) => timing.encode(out),
             Self::Unkillable(partition) => {
                 out.extend_from_slice(&partition.0.to_le_bytes());
@@ -157,6 +165,7 @@ impl Working {
             [_, _, 3] => Ok(Self::Unkillable(PartitionId(r.u16()?))),
             _ if body.len() == size_of::<u64>() => Ok(Self::Request(r.u64()?)),
             [id @ .., 1] if id.len() == size_of::<u64>() => Ok(Self::Accepted(r.u64()?)),
+            [id @ .., 2] if id.len() == size_of::<u64>() => Ok(Self::Late(r.u64()?)),
             _ if body.len() == TIMING_BYTES => Timing::decode(r).map(Self::Timing),
             _ => Err(r.malformed()),
         }
@@ -178,6 +187,7 @@ mod tests {
             Working::Unkillable(partition),
             Working::Request(u64::MAX - 1),
             Working::Accepted(u64::MAX - 1),
+            Working::Late(u64::MAX - 1),
             Working::Timing(Timing::new(Subject::Turn, [0, 0, 7])),
             Working::Timing(Timing::new(Subject::Reads(partition), [1, 0, 3])),
             Working::Timing(Timing::new(Subject::Writes(partition), [1, u64::MAX, 3])),

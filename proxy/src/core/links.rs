@@ -119,6 +119,9 @@ impl Proxy {
             self.shared.add_link_timing(link, timing);
             return Ok(());
         }
+        if let Working::Request(request) | Working::Late(request) = working {
+            self.follow_awaited_reply(link, request, matches!(working, Working::Late(_)));
+        }
         for (origin, error) in self.upstream.working(link, working) {
             self.deliver(origin, Answer::Copied(error));
         }

@@ -30,6 +30,12 @@ impl Proxy {
         now_us: u64,
     ) -> Result<Option<Vec<Bytes>>, WireError> {
         self.defer_large(link, part);
+        if !self.upstream.has_parts_of(link, part.id)
+            && let Some(origin) = self.upstream.try_of(link, part.id)
+        {
+            self.coordinator.note_large_answer(origin, part.whole_len as usize, now_us);
+            self.follow_coordinator();
+        }
         self.upstream.delay_large_replies(ClientMemory(self.shared.all()).delays_large_replies(now_us));
         let has_client = |origin| match origin {
             Origin::Whole { client, .. } => client == HUB_CLIENT || self.clients.get(client).is_some(),
@@ -37,7 +43,7 @@ impl Proxy {
                 self.gatherings.get(gather).is_some_and(|g| self.clients.get(g.client).is_some())
             }
             Origin::Step(origin) if origin.step == Command::Try => {
-                self.coordinator.client_of(origin.attempt).is_some()
+                self.coordinator.wants_answers_of(origin.attempt)
             }
             Origin::Step(_) | Origin::Accepted { .. } => true,
             Origin::Abandoned => false,

@@ -38,6 +38,18 @@ impl Proxy {
         self.coordinator.held_slots.update(report, now_us);
     }
 
+    /// Tells the coordinator of a request whose reply waits for its link.
+    #[cold]
+    pub(super) fn follow_awaited_reply(&mut self, link: LinkId, request: u64, is_late: bool) {
+        let now_us = self.upstream.now_us();
+        if let Some(origin) = self.upstream.try_of(link, request) {
+            self.coordinator.note_awaited_answer(origin, is_late, now_us);
+        } else if let Some(partition) = self.upstream.lane_of_write(link, request).filter(|_| is_late) {
+            self.coordinator.note_late_lane(partition, now_us);
+        }
+        self.follow_coordinator();
+    }
+
     /// Passes the answer to a step to the coordinator; `None` if there was none in time.
     #[inline(never)]
     pub(super) fn answer_step(&mut self, origin: StepOrigin, answer: Option<&[u8]>) {
@@ -45,7 +57,9 @@ impl Proxy {
             return self.answer_count(origin.attempt, answer);
         }
         self.coordinator.has_trackers = self.hub.has_trackers();
-        self.coordinator.answer(origin, answer, self.upstream.now_us());
+        let tried = answer.filter(|_| origin.step == Command::Try);
+        let whole = tried.and_then(|answer| self.coordinator.handle_try_answer(origin, answer));
+        self.coordinator.answer(origin, whole.as_deref().or(answer), self.upstream.now_us());
         self.follow_coordinator();
     }
 
@@ -87,6 +101,9 @@ impl Proxy {
                     self.coordinator.client_of(origin.attempt).and_then(|id| self.clients.get(id))
             {
                 step.extend(client.session.describe_client().into_bytes());
+            }
+            if origin.step == Command::Try {
+                self.coordinator.add_known_blocks(origin, &mut step);
             }
             self.upstream.submit_step(origin, step);
         }

@@ -184,6 +184,8 @@ pub(super) struct Attempt {
     executing_since_us: Option<u64>,
     /// When a step of a large commit first got no answer.
     timed_out_us: Option<u64>,
+    /// How often the execution has sent `Try` steps.
+    try_rounds: u32,
     /// The slots of the last further hold, if it may wait.
     further_slots: Vec<Slot>,
     /// The indexes of the parts that the execution's last request has gone to.
@@ -237,6 +239,7 @@ impl Attempt {
             execution: None,
             executing_since_us: None,
             timed_out_us: None,
+            try_rounds: 0,
             further_slots: Vec::new(),
             requested: Vec::new(),
             is_out_of_order: false,
@@ -338,6 +341,19 @@ impl Attempt {
             _ => false,
         };
         is_out_of_order.then_some(self.answered_us)
+    }
+
+    /// Whether the attempt keeps a hold, while one that it has asked of `partition` is unanswered.
+    pub(super) fn keeps_holds_while_asking(&self, partition: PartitionId) -> bool {
+        self.is_taking_holds()
+            && self.position(partition).is_some_and(|i| self.parts[i].state == State::Asked)
+            && (self.phase == Phase::HoldingFurther
+                || self.parts.iter().any(|part| part.state == State::Held))
+    }
+
+    /// The number of the present round of `Try` steps, which other attempts of the transaction mostly give it too.
+    pub(super) fn try_round(&self) -> Option<u32> {
+        matches!(self.phase, Phase::Trying | Phase::Executing).then_some(self.try_rounds)
     }
 
     pub(super) fn has_sent_commit(&self) -> bool {

@@ -11,6 +11,7 @@ mod long_holds;
 mod moment;
 mod plans;
 mod shared;
+mod slow_links;
 mod waiting;
 
 use super::timers::{FORGET_US, KEEP_ALIVE_US, OUT_OF_ORDER_US, UNREACHABLE_US};

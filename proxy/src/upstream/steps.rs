@@ -4,11 +4,12 @@
 //! and is [urgent](crate::lane::Lane::push_urgent_read): the writes that fill the session's window and the link's credit may
 //! be waiting for that very step.
 
-use super::{Origin, Upstream};
-use crate::lane::{Call, ReadOrder};
+use super::{Origin, Upstream, flight_key};
+use crate::lane::{Call, ReadOrder, What};
 use crate::transaction::StepOrigin;
 use ringfort_resp::Command;
 use ringfort_ring::PartitionId;
+use ringfort_session::link::LinkId;
 
 impl Upstream {
     /// Queues an encoded step, even if its lane is full.
@@ -26,6 +27,22 @@ impl Upstream {
         }
         self.calls += 1;
         self.make_ready(p);
+    }
+
+    /// The `Try` that a request on a link is, if it still needs its answer.
+    pub(crate) fn try_of(&self, link: LinkId, request: u64) -> Option<StepOrigin> {
+        let flight = self.flights.get(flight_key(request)).filter(|flight| flight.link == link)?;
+        let What::Read(key) = flight.what else { return None };
+        match self.partitions[usize::from(flight.lane)].lane.reader(key)? {
+            Origin::Step(origin) if origin.step == Command::Try => Some(*origin),
+            _ => None,
+        }
+    }
+
+    /// The partition of a request on a link, if a later `Hold` would have to wait for it.
+    pub(crate) fn lane_of_write(&self, link: LinkId, request: u64) -> Option<PartitionId> {
+        let flight = self.flights.get(flight_key(request)).filter(|flight| flight.link == link)?;
+        matches!(flight.what, What::Write { .. } | What::Skip { .. }).then_some(PartitionId(flight.lane))
     }
 
     /// Whether a partition's lane has a link to its leader, and gets its answers.

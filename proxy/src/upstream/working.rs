@@ -66,7 +66,9 @@ impl Upstream {
     /// error.
     pub(crate) fn working(&mut self, link: LinkId, working: Working) -> Vec<(Origin, &'static [u8])> {
         let (p, overdue) = match working {
-            Working::Request(id) if let Some(flight) = self.flights.get(flight_key(id)) => {
+            Working::Request(id) | Working::Late(id)
+                if let Some(flight) = self.flights.get(flight_key(id)) =>
+            {
                 (flight.lane, None)
             }
             _ if !self.has_same_count(link) => return Vec::new(),

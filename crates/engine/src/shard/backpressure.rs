@@ -6,7 +6,8 @@
 //! A pause changes no outcome, so followers apply at their own pace.
 //!
 //! A pause delays all clients of the partition, so it is the last resort. The worker proposes a write only when the link
-//! has room for the reply that it expects (`crates/engine/src/worker/replies/admission.rs`).
+//! has room for the reply that it expects (`crates/engine/src/worker/replies/admission.rs`), and ends a pause for a slow link
+//! if another client waits.
 
 use super::machine::{Turns, parse};
 use super::{Group, Origin, Ports};
@@ -40,13 +41,26 @@ impl Group {
 
     /// Whether applying has paused in front of a write, or inside one, whose link still has no room for its reply.
     pub(crate) fn waits_for_link(&self, ports: &impl Ports) -> bool {
+        self.awaited_origin(ports).is_some()
+    }
+
+    /// The origin of the write at which applying [waits](Self::waits_for_link).
+    pub(crate) fn awaited_origin(&self, ports: &impl Ports) -> Option<Origin> {
         let turns = &self.cx.long.turns;
         if let Some(id) = turns.waits_to_answer {
-            return self.transactions.origin_of(id).is_some_and(|origin| ports.is_congested(origin));
+            return self.transactions.origin_of(id).filter(|origin| ports.is_congested(*origin));
         }
-        turns.waits_for_link.zip(self.cx.writes.inflight.front()).is_some_and(|(position, entry)| {
-            entry.origins.get(position).is_some_and(|&origin| must_wait(turns, position, origin, ports))
-        })
+        let position = turns.waits_for_link?;
+        let origin = *self.cx.writes.inflight.front()?.origins.get(position)?;
+        must_wait(turns, position, origin, ports).then_some(origin)
+    }
+
+    /// Whether a request waits in this partition that has not come over a congested link itself.
+    pub(crate) fn has_bystanders(&self, ports: &impl Ports) -> bool {
+        let writes = &self.cx.writes;
+        let proposed = writes.inflight.iter().flat_map(|entry| entry.origins.iter().copied());
+        let mut origins = proposed.chain(writes.queue.origins()).chain(self.reads.origins());
+        origins.any(|origin| !matches!(origin, Origin::None) && !ports.is_congested(origin))
     }
 }
 

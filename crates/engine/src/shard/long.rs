@@ -18,7 +18,7 @@ use super::transactions::resume_try;
 use super::{ApplyError, Group, Machine, Origin, Ports};
 use crate::log::LogEntry;
 use ringfort_store::Task;
-use ringfort_wire::distributed::AttemptId;
+use ringfort_wire::distributed::{AttemptId, KnownBlocks};
 use ringfort_wire::request::Status;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -85,6 +85,7 @@ pub(super) struct RunningTry {
     pub(super) long: Box<LongTry>,
     /// Whether it only deletes, and began while writes were refused.
     pub(super) only_deletes: bool,
+    pub(super) known: KnownBlocks,
 }
 
 impl Long {

@@ -192,10 +192,12 @@ pub trait Ports {
     fn is_congested(&self, _origin: Origin) -> bool {
         false
     }
-    /// Whether `origin` has no room for the answer to a transaction's `Try`.
-    fn delays_tries(&self, origin: Origin) -> bool {
+    /// Whether `origin` has no room for the answer to a transaction's `Try`. That of a repeated one is expected to be short.
+    fn delays_try(&self, origin: Origin, _is_repeated: bool) -> bool {
         self.is_congested(origin)
     }
+    /// Tells `origin` that its request waits for the replies to others.
+    fn report_delayed(&mut self, _origin: Origin) {}
     /// Whether `origin` is further behind than a congested one, so that a write which has started should pause too.
     fn is_full(&self, _origin: Origin) -> bool {
         false

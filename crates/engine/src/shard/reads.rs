@@ -300,7 +300,7 @@ impl Reads {
             // Check the size first, to avoid copying megabytes that would be thrown away.
             let value_bytes = machine.value_bytes(read.body);
             if room < value_bytes {
-                return park(cx.id, read, value_bytes, ports, executed);
+                return park(cx, read, value_bytes, ports, executed);
             }
         }
         let (now_ms, lookups) = (cx.time_ms(now), cx.lookups());
@@ -433,7 +433,7 @@ impl Reads {
         if room < reply_bytes && !is_long {
             scratch.truncate(start);
             cx.restore_lookups(lookups);
-            return park(cx.id, read, reply_bytes, ports, executed);
+            return park(cx, read, reply_bytes, ports, executed);
         }
         ports.reserve(read.origin, reply_bytes);
         if is_long || value.is_some() || cx.limits.large_reply_bytes < reply_bytes {
@@ -844,13 +844,18 @@ fn has_long_read_permit(cx: &Context, origin: Origin, ports: &impl Ports, execut
 
 /// Parks a read whose reply does not fit. The worker resubmits it when there is room for `reply_bytes`.
 fn park(
-    group: GroupId,
+    cx: &Context,
     read: ReadCommand<'_>,
     reply_bytes: usize,
     ports: &mut impl Ports,
     executed: &ExecutedReads,
 ) -> Attempt {
-    let ReadCommand { origin, session, seq, body, since_us, .. } = read;
+    // A parked read loses its place in the queues of its slots, and would wait for later holds each time it returns. Only a
+    // large reply needs its turn among the parked reads to get room at all.
+    if read.queued.is_some() && reply_bytes <= cx.limits.large_reply_bytes {
+        return Attempt::NoRoom(reply_bytes);
+    }
+    let (group, ReadCommand { origin, session, seq, body, since_us, .. }) = (cx.id, read);
     // A parked read returns as the oldest of its connection. An earlier read of this turn may still have to be executed
     // again, so keep this one in the group until the next turn.
     if let own @ Some(Connection::Proxy { .. }) = Connection::of(origin)

@@ -55,6 +55,11 @@ impl WriteQueue {
         self.batches.front()
     }
 
+    /// The origins of all queued writes.
+    pub(super) fn origins(&self) -> impl Iterator<Item = Origin> {
+        self.batches.iter().flat_map(|batch| batch.origins.iter().copied())
+    }
+
     /// Number of the batch that was queued last.
     #[inline]
     pub(super) fn last_batch(&self) -> u64 {

@@ -223,8 +223,16 @@ impl Ports for PortTable {
         self.progressing_link(origin).is_some_and(|replies| replies.is_congested(&self.limits))
     }
 
-    fn delays_tries(&self, origin: Origin) -> bool {
-        matches!(origin, Origin::Link { link, .. } if !self.admits_tries(link))
+    fn delays_try(&self, origin: Origin, is_repeated: bool) -> bool {
+        matches!(origin, Origin::Link { link, .. } if !self.admits_try(link, is_repeated))
+    }
+
+    fn report_delayed(&mut self, origin: Origin) {
+        if let Origin::Link { link, id } = origin
+            && let Some(state) = self.links.get(link)
+        {
+            self.report(link, state.replies.report_of(id));
+        }
     }
 
     fn is_full(&self, origin: Origin) -> bool {

@@ -22,18 +22,20 @@
 //!   keep out all other requests until the last of them was answered.
 //! - Replies to writes are never parked, so writes wait for [admission] to the log. If replies are larger than
 //!   expected, the link may become [congested](LinkReplies::is_congested) nevertheless, and leaders pause the
-//!   writes that would add to it. A link that is too slow to wait for has a limit beyond which a write is answered
-//!   `Retry`, so that the proxy asks the partition for the reply again.
+//!   writes that would add to it. A link that is [too slow](progress) to wait for has a limit beyond which a write is
+//!   answered `Retry`, so that the proxy asks the partition for the reply again.
 
 pub(super) mod admission;
 mod delayed;
 mod parked;
+mod progress;
 
 use crate::shard::limits::Limits;
 use admission::WriteAdmission;
 use bytes::Bytes;
 use delayed::DelayedReads;
 use parked::ParkedReads;
+use progress::Progress;
 use ringfort_ordered::OrderedSet;
 use ringfort_session::BULK_BYTES;
 use ringfort_wire::GroupId;
@@ -53,10 +55,6 @@ const LARGE_BYTES_MAX: usize = 512 << 20;
 const CONGESTED_ROOMS: usize = 32;
 /// A link is full at this multiple, 384 MiB by default. One more reply of any size stays below [`LARGE_BYTES_MAX`].
 const FULL_ROOMS: usize = 48;
-/// Leaders wait only for a link that carries [`PROGRESS_PARTS`] parts within this many progress checks: 4 MiB in 2 s by default.
-/// Otherwise one stalled proxy would stop the partitions for everybody.
-const PROGRESS_CHECKS: u32 = 20;
-const PROGRESS_PARTS: u32 = 64;
 /// Capacity that an emptied buffer keeps, bytes.
 const KEPT_BYTES: usize = 1 << 20;
 /// Number of parts from which a reply is a bulk reply. With the production limits this is the same size as for a
@@ -139,14 +137,9 @@ pub(super) struct LinkReplies {
     parked_large: ParkedReads,
     delayed: DelayedReads,
     progress: Progress,
+    /// Whether the proxy knows [`Working::Late`].
+    pub(super) reports_late_replies: bool,
     pub(super) admission: WriteAdmission,
-}
-
-/// How fast the proxy takes the parts of large replies, since it last showed enough progress.
-#[derive(Debug, Default)]
-struct Progress {
-    parts: u32,
-    checks: u32,
 }
 
 impl LinkReplies {
@@ -231,18 +224,30 @@ impl LinkReplies {
         self.large_bytes / FULL_ROOMS >= limits.reply_room_bytes
     }
 
-    /// Whether the proxy takes large replies fast enough that leaders may wait for it.
-    pub(super) fn is_progressing(&self) -> bool {
-        self.progress.checks < PROGRESS_CHECKS
+    /// Whether leaders may wait for the link while it is congested.
+    pub(super) fn may_be_awaited(&self) -> bool {
+        self.progress.may_be_awaited()
     }
 
-    /// Counts the time for which large replies have waited. It is called every 100 ms.
+    /// Records that other clients wait in a partition that waits for this link.
+    pub(super) fn note_others_waiting(&mut self) {
+        self.progress.note_others_waiting();
+    }
+
+    /// Measures how fast the large replies leave. It is called every 100 ms.
     pub(super) fn check_progress(&mut self, limits: &Limits) {
         self.admission.check(self.large_bytes, limits);
-        match self.large.is_empty() || self.progress.parts >= PROGRESS_PARTS {
-            true => self.progress = Progress::default(),
-            false => self.progress.checks = self.progress.checks.saturating_add(1),
-        }
+        self.progress.check(self.has_large(), self.is_congested(limits));
+    }
+
+    /// Whether the proxy is to be told that the replies which wait now will be late.
+    fn is_late(&self) -> bool {
+        self.reports_late_replies && self.progress.is_late(self.large_bytes)
+    }
+
+    /// The report for a request whose reply is large, or waits for those that are.
+    pub(super) fn report_of(&self, id: u64) -> Working {
+        if self.is_late() { Working::Late(id) } else { Working::Request(id) }
     }
 
     /// Queues a reply that combines small ones, as a single frame whatever its size.
@@ -271,7 +276,9 @@ impl LinkReplies {
         let groups: OrderedSet<GroupId> =
             self.delayed.groups().chain(self.admission.delayed_groups()).collect();
         let partitions = groups.into_iter().filter_map(GroupId::partition).map(Working::Partition);
-        partitions.chain(self.large.iter().map(|reply| Working::Request(reply.id))).collect()
+        let writes = self.admission.first_delayed().take_while(|_| self.is_late());
+        let requests = self.large.iter().map(|reply| reply.id).chain(writes);
+        partitions.chain(requests.map(|id| self.report_of(id))).collect()
     }
 
     /// Queues small frames that answer no request.
@@ -282,6 +289,10 @@ impl LinkReplies {
     /// Queues a large reply.
     pub(super) fn put_large(&mut self, reply: LargeReply) {
         self.large_bytes += reply.whole_len;
+        // A transaction may keep its holds until it has this report.
+        if self.is_late() {
+            Working::Late(reply.id).encode(&mut self.small);
+        }
         self.large.push_back(reply);
     }
 
@@ -290,6 +301,9 @@ impl LinkReplies {
         if let Some(reply) = self.large.pop_front() {
             self.large_bytes -= reply.whole_len;
             self.delayed.release(reply.id);
+            if self.large.is_empty() {
+                self.progress.note_idle();
+            }
         }
     }
 
@@ -385,7 +399,7 @@ impl LinkReplies {
     /// replies.
     pub(super) fn part_taken(&mut self) {
         self.parts_ahead = self.parts_ahead.saturating_sub(1);
-        self.progress.parts = self.progress.parts.saturating_add(1);
+        self.progress.note_taken_part();
     }
 
     /// Drops the rest of large reply `id` if it is the one being sent. Otherwise does nothing.
@@ -436,7 +450,9 @@ impl LinkReplies {
             self.is_bulk_allowed &= !reply.is_bulk(limits);
             self.is_current_large = true;
             self.parts_ahead += 1;
-            if !reply.put_part(limits.large_reply_bytes, &mut self.current) {
+            let has_more = reply.put_part(limits.large_reply_bytes, &mut self.current);
+            self.progress.note_sent(self.current.len());
+            if !has_more {
                 self.pop_large();
             }
         } else {

@@ -1,5 +1,5 @@
 //! What a partition answers to a [step](super::Step): a letter and its fields, or an error in RESP.
-//! `moment.rs` adds times to `Granted` and `Tried`, and has the letter `M`.
+//! `moment.rs` adds times to `Granted` and `Tried`, and has the letter `M`. `known_blocks.rs` has the letter `H`.
 
 use super::Writes;
 use crate::frame::Reader;

@@ -7,8 +7,10 @@ const IS_ADMITTED: u8 = 2;
 const HAS_MOMENT: u8 = 4;
 const MOVES_WITHIN_NODES: u8 = 16;
 const MOVES_BETWEEN_NODES: u8 = 32;
+const HAS_KNOWN_BLOCKS: u8 = 64;
 
-/// The options of a `Try`: number (4), hold (1), overlay (4), flags (1), and the transaction's moment (8) if a flag says so.
+/// The options of a `Try`: number (4), hold (1), overlay (4), flags (1), and the transaction's moment (8) and the number of
+/// known blocks (4) if flags say so.
 ///
 /// A transaction whose commands depend on earlier replies sends several `Try` steps for one hold. The leader keeps the keys
 /// that they have changed in the hold's *overlay*. The default describes the only `Try` of an attempt's only hold.
@@ -34,6 +36,8 @@ pub struct TryOptions {
     pub moves_between_nodes: bool,
     /// The time of the attempt's latest grant, in milliseconds since 1970.
     pub(super) moment_ms: Option<u64>,
+    /// The number of [hashes](super::KnownBlocks) in front of the EXEC.
+    pub(super) known_blocks: u32,
 }
 
 impl TryOptions {
@@ -64,9 +68,13 @@ impl TryOptions {
             moves
                 | (u8::from(self.keeps_writes) * KEEPS_WRITES)
                 | (u8::from(self.is_admitted) * IS_ADMITTED)
-                | (u8::from(self.moment_ms.is_some()) * HAS_MOMENT),
+                | (u8::from(self.moment_ms.is_some()) * HAS_MOMENT)
+                | (u8::from(self.known_blocks != 0) * HAS_KNOWN_BLOCKS),
         );
         out.extend(self.moment_ms.into_iter().flat_map(u64::to_le_bytes));
+        if self.known_blocks != 0 {
+            out.extend_from_slice(&self.known_blocks.to_le_bytes());
+        }
     }
 
     pub(super) fn decode(r: &mut Reader<'_>) -> Result<Self, WireError> {
@@ -75,6 +83,7 @@ impl TryOptions {
             moves_within_nodes: flags & MOVES_WITHIN_NODES != 0,
             moves_between_nodes: flags & MOVES_BETWEEN_NODES != 0,
             moment_ms: (flags & HAS_MOMENT != 0).then(|| r.u64()).transpose()?,
+            known_blocks: if flags & HAS_KNOWN_BLOCKS == 0 { 0 } else { r.u32()? },
             ..options
         };
         Ok(options.keeping_writes(flags & KEEPS_WRITES != 0).admitted(flags & IS_ADMITTED != 0))

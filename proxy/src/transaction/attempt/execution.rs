@@ -68,6 +68,7 @@ impl Attempt {
         match request {
             Request::Hold(holds) => self.hold_further(holds, plan, out),
             Request::Try(tries) => {
+                self.try_rounds += 1;
                 for (partition, options, exec) in tries {
                     let i = self.part_of(partition);
                     self.parts[i].state = State::Asked;

@@ -26,7 +26,7 @@ mod reserved;
 mod run;
 mod slots;
 #[cfg(test)]
-pub(in crate::shard) mod testing;
+pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 mod waiting;

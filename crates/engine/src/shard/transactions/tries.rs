@@ -12,7 +12,7 @@ use crate::shard::raft::TICK_MS;
 use crate::shard::reads::{BYTES_PER_STEP, ExecutedReads};
 use crate::shard::{Context, Machine, Origin, Ports};
 use ringfort_resp::Command;
-use ringfort_wire::distributed::{AttemptId, Step, StepAnswer, TryOptions, split_removals};
+use ringfort_wire::distributed::{AttemptId, KnownBlocks, Step, StepAnswer, TryOptions, split_removals};
 use ringfort_wire::request::Status;
 use ringfort_wire::transaction::Commands;
 use std::collections::VecDeque;
@@ -20,6 +20,8 @@ use std::collections::VecDeque;
 /// Ticks for which a `Try` waits for a long write or for a new leader's first entry. Its transaction then starts again, so
 /// that it frees its slots in other partitions.
 const DELAY_TICKS_MAX: u64 = 250 / TICK_MS;
+/// Ticks between the reports that a `Try` waits for room on its link.
+const REPORT_TICKS: u64 = 100 / TICK_MS;
 /// Steps charged to the turn for each `Try`, besides the work of its commands.
 const TRY_STEPS: usize = 64;
 
@@ -53,10 +55,23 @@ struct WaitingTry {
     seed: u64,
     options: TryOptions,
     exec: Vec<u8>,
+    known: KnownBlocks,
     /// The batch that must be applied first, because it has the functions that the commands call.
     after_batch: u64,
     /// Ticks for which it has waited for something other than another `Try`.
     delay_ticks: u64,
+    /// Ticks until its proxy is told again that it waits for the link.
+    report_ticks: u64,
+}
+
+impl WaitingTry {
+    fn bytes(&self) -> usize {
+        self.exec.len() + self.known.bytes()
+    }
+
+    fn waits_for_link(&self, ports: &impl Ports) -> bool {
+        ports.delays_try(self.origin, self.known.bytes() != 0)
+    }
 }
 
 impl Transactions {
@@ -91,7 +106,8 @@ impl Transactions {
             ports.reply(origin, Status::Busy);
         } else {
             let after_batch = if is_after_queued { cx.writes.queue.last_batch() } else { 0 };
-            tries.waiting_bytes += exec.len();
+            let (known, exec) = KnownBlocks::split(seed, options, exec);
+            tries.waiting_bytes += exec.len() + known.bytes();
             tries.waiting.push_back(WaitingTry {
                 origin,
                 id,
@@ -99,7 +115,9 @@ impl Transactions {
                 options,
                 exec: exec.to_vec(),
                 after_batch,
+                known,
                 delay_ticks: 0,
+                report_ticks: 0,
             });
         }
     }
@@ -121,7 +139,7 @@ impl Transactions {
         let mut answer = Vec::new();
         while executed.has_room() && can_try(cx) {
             let is_ready = |waiting: &WaitingTry| {
-                cx.writes.is_batch_done(waiting.after_batch) && !ports.delays_tries(waiting.origin)
+                cx.writes.is_batch_done(waiting.after_batch) && !waiting.waits_for_link(ports)
             };
             let Some(position) = self.tries.waiting.iter().position(is_ready) else { return };
             if self.tries.waiting[position].options.moves_between_nodes && memory.is_past_overdraft(cx) {
@@ -130,11 +148,9 @@ impl Transactions {
             let (tries, Machine::Partition(machine)) = (&mut self.tries, &mut cx.machine) else {
                 return;
             };
-            let Some(WaitingTry { origin, id, seed, options, exec, .. }) = tries.waiting.remove(position)
-            else {
-                return;
-            };
-            tries.waiting_bytes -= exec.len();
+            let Some(waiting) = tries.waiting.remove(position) else { return };
+            tries.waiting_bytes -= waiting.bytes();
+            let WaitingTry { origin, id, seed, options, exec, known, .. } = waiting;
             answer.clear();
             let only_deletes = cx.writes.refusal.is_some() && only_deletes(&exec);
             let (request, overlays) =
@@ -142,12 +158,12 @@ impl Transactions {
             match machine.dry_run(request, overlays, cx.limits.turn_steps, &mut answer) {
                 Some(long) => {
                     cx.long.running_try =
-                        Some(RunningTry { origin, id, number: options.number, long, only_deletes })
+                        Some(RunningTry { origin, id, number: options.number, long, only_deletes, known })
                 }
-                None => ports.reply(
-                    origin,
-                    Status::Done(refusal_of(cx.writes.refusal, &answer, only_deletes).unwrap_or(&answer)),
-                ),
+                None => {
+                    let answer = refusal_of(cx.writes.refusal, &answer, only_deletes).unwrap_or(&answer);
+                    ports.reply(origin, Status::Done(known.shorten(answer).as_deref().unwrap_or(answer)));
+                }
             }
             executed.count(TRY_STEPS + machine.store().take_spent() + answer.len() / BYTES_PER_STEP);
             // The hold now counts with the growth that its `Try` has found.
@@ -161,13 +177,19 @@ impl Transactions {
             return self.redirect_tries(cx, ports);
         }
         // Two large transactions would otherwise make each other start again for ever.
-        let ticks = if cx.long.is_trying() { 0 } else { ticks };
+        let delay_ticks = if cx.long.is_trying() { 0 } else { ticks };
         let Tries { waiting, waiting_bytes, .. } = &mut self.tries;
         waiting.retain_mut(|waiting| {
-            waiting.delay_ticks += if ports.delays_tries(waiting.origin) { 0 } else { ticks };
+            waiting.report_ticks = waiting.report_ticks.saturating_sub(ticks);
+            if !waiting.waits_for_link(ports) {
+                waiting.delay_ticks += delay_ticks;
+            } else if waiting.report_ticks == 0 {
+                waiting.report_ticks = REPORT_TICKS;
+                ports.report_delayed(waiting.origin);
+            }
             let is_late = waiting.delay_ticks > DELAY_TICKS_MAX;
             if is_late {
-                *waiting_bytes -= waiting.exec.len();
+                *waiting_bytes -= waiting.bytes();
                 ports.reply(waiting.origin, Status::Done(&StepAnswer::Delayed.to_vec()));
             }
             !is_late
@@ -209,11 +231,8 @@ pub(in crate::shard) fn resume_try(cx: &mut Context, memory: &mut Memory, ports:
         return false;
     };
     let Some(answer) = machine.resume_dry_run(&mut running.long) else { return false };
-    let RunningTry { origin, only_deletes, .. } = *running;
-    ports.reply_owned(
-        origin,
-        refusal_of(cx.writes.refusal, &answer, only_deletes).map_or(answer, <[u8]>::to_vec),
-    );
+    let answer = refusal_of(cx.writes.refusal, &answer, running.only_deletes).map_or(answer, <[u8]>::to_vec);
+    ports.reply_owned(running.origin, running.known.shorten(&answer).unwrap_or(answer));
     cx.long.running_try = None;
     memory.update_account(cx);
     true

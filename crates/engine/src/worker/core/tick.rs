@@ -182,6 +182,7 @@ impl Core {
         self.hubs.finish_transactions(&mut self.cx, PUBLISH_TICKS * TICK_MS, now);
         self.hubs.tend_marks(&mut self.cx);
         self.cx.ports.check_progress();
+        self.cx.ports.free_bystanders(self.cx.groups.iter());
         self.reporting.answer_queries(&self.cx);
         Ok(())
     }

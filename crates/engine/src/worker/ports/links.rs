@@ -1,7 +1,7 @@
 //! The replies and reports that a worker sends on the links of proxies.
 
 use super::PortTable;
-use crate::shard::Origin;
+use crate::shard::{Group, Origin};
 use crate::worker::replies::{LargeReply, LinkReplies};
 use bytes::Bytes;
 use ringfort_ring::PartitionId;
@@ -28,6 +28,15 @@ pub(in crate::worker) struct Link {
     pub(in crate::worker) extra_credit: usize,
     /// The last attempt to split for which the other end has nothing open.
     pub(in crate::worker) quiet_attempt: u64,
+}
+
+impl Link {
+    /// The link of a proxy that knows feature levels up to `level`.
+    pub(in crate::worker) fn new(level: u16) -> Self {
+        let mut link = Self { level, ..Self::default() };
+        link.replies.reports_late_replies = level >= ringfort_resp::level::KNOWN_BLOCKS;
+        link
+    }
 }
 
 impl PortTable {
@@ -60,7 +69,22 @@ impl PortTable {
     /// The replies queued for `origin`, if it is a link that makes enough progress to be waited for.
     pub(super) fn progressing_link(&self, origin: Origin) -> Option<&LinkReplies> {
         let Origin::Link { link, .. } = origin else { return None };
-        self.links.get(link).map(|state| &state.replies).filter(|replies| replies.is_progressing())
+        self.links.get(link).map(|state| &state.replies).filter(|replies| replies.may_be_awaited())
+    }
+
+    /// Stops waiting for the slow links that hold up the clients of others in one of these groups.
+    pub(in crate::worker) fn free_bystanders<'a>(&mut self, groups: impl Iterator<Item = &'a Group>) {
+        if !self.has_congested_links {
+            return;
+        }
+        for group in groups {
+            if let Some(Origin::Link { link, .. }) = group.awaited_origin(self)
+                && group.has_bystanders(self)
+                && let Some(state) = self.links.get_mut(link)
+            {
+                state.replies.note_others_waiting();
+            }
+        }
     }
 
     /// Measures the progress of every link, and checks whether any is still congested.

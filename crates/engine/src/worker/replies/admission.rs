@@ -27,6 +27,8 @@ use std::collections::VecDeque;
 const ADMITTED_ROOMS: usize = 16;
 /// A `Try` waits at this multiple, 192 MiB. Admitted writes stay below it, and one more answer pauses no partition.
 const TRY_ROOMS: usize = 24;
+/// A `Try` whose answer the proxy mostly has waits at this multiple, 256 MiB, which the answers to the others do not reach.
+const REPEATED_TRY_ROOMS: usize = 32;
 /// At this multiple on all links of a worker, 384 MiB, each link waits at `reply_room_bytes` already.
 const WORKER_ROOMS: usize = 48;
 /// The replies of a new link are expected to have this multiple, so it starts with eight partitions at a time.
@@ -79,9 +81,9 @@ impl PortTable {
     }
 
     /// Whether the answer to a link's next `Try` leaves the room that the writes in the log need.
-    pub(in crate::worker) fn admits_tries(&self, link: u64) -> bool {
+    pub(in crate::worker) fn admits_try(&self, link: u64, is_repeated: bool) -> bool {
         self.links.get(link).is_none_or(|state| !state.replies.has_large())
-            || self.expects_less_than(link, TRY_ROOMS)
+            || self.expects_less_than(link, if is_repeated { REPEATED_TRY_ROOMS } else { TRY_ROOMS })
     }
 
     fn expects_less_than(&self, link: u64, rooms: usize) -> bool {
@@ -158,6 +160,11 @@ impl WriteAdmission {
     /// The groups that have delayed writes.
     pub(in crate::worker) fn delayed_groups(&self) -> impl Iterator<Item = GroupId> {
         self.delayed.iter().map(|(group, _)| *group)
+    }
+
+    /// The id of the first delayed write of each group.
+    pub(in crate::worker) fn first_delayed(&self) -> impl Iterator<Item = u64> {
+        self.delayed.iter().filter_map(|(_, writes)| Some(writes.first()?.id))
     }
 
     /// Keeps a write for later. Returns `false` if the proxy has exceeded its credit.

@@ -129,7 +129,7 @@ impl PartitionMachine {
                 if returns_data {
                     let bytes = returnable_bytes(store, name);
                     returned_bytes += bytes;
-                    value_bytes += if matches!(command, Command::Get | Command::MGet) { bytes } else { 0 };
+                    value_bytes += if returns_whole_value(command) { bytes } else { 0 };
                     largest = largest.max((bytes, Some(slot)));
                 }
             }
@@ -324,6 +324,12 @@ impl PartitionMachine {
             work: 0,
         })
     }
+}
+
+/// Whether a command that returns data from a key returns all of it.
+fn returns_whole_value(command: Command) -> bool {
+    use Command as C;
+    matches!(command, C::Get | C::MGet | C::GetEx | C::GetDel | C::GetSet | C::Set)
 }
 
 /// Whether the reply to a read is short, however large its keys are.

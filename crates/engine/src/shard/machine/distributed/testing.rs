@@ -29,7 +29,7 @@ pub(in crate::shard) fn queued(texts: &[impl AsRef<str>]) -> Vec<u8> {
     commands
 }
 
-pub(in crate::shard) fn exec(watched_keys: &[u8], texts: &[impl AsRef<str>]) -> Vec<u8> {
+pub(crate) fn exec(watched_keys: &[u8], texts: &[impl AsRef<str>]) -> Vec<u8> {
     encode(Command::Exec, &[watched_keys, &queued(texts)])
 }
 

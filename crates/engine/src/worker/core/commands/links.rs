@@ -41,7 +41,7 @@ pub(super) const LEVEL_TOO_LOW: &[u8] =
 impl Core {
     /// Registers the link of a proxy that knows feature levels up to `level`, and returns its id.
     pub fn link_open(&mut self, level: u16) -> u64 {
-        let link = self.cx.ports.links.insert(Link { level, ..Link::default() });
+        let link = self.cx.ports.links.insert(Link::new(level));
         self.reporting.announcements().add_link(link);
         link
     }

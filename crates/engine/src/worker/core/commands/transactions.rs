@@ -5,7 +5,7 @@ use crate::clock::Now;
 use crate::shard::{Ports as _, Submission};
 use crate::worker::core::Context;
 use ringfort_resp::Command;
-use ringfort_wire::distributed::{Announcement, Step, step_of};
+use ringfort_wire::distributed::{Announcement, KnownBlocks, Step, step_of};
 use ringfort_wire::request::Status;
 use ringfort_wire::{GroupId, WireError};
 
@@ -38,7 +38,10 @@ impl Commands {
             self.queue_read(cx, id, read, false, now);
             return Ok(());
         }
-        let Step::Try { exec, .. } = step else { return Err(WireError::Malformed("step of a transaction")) };
+        let Step::Try { seed, options, exec, .. } = step else {
+            return Err(WireError::Malformed("step of a transaction"));
+        };
+        let (_, exec) = KnownBlocks::split(seed, options, exec);
         if let Some(is_after_queued) = self.provide_functions(cx, id, origin, exec) {
             match cx.groups.get_mut(id.0) {
                 Some(group) => group.queue_try(origin, &step, is_after_queued, &mut cx.ports),

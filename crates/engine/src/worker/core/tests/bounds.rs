@@ -3,6 +3,7 @@
 mod locks;
 mod overload;
 mod read_order;
+mod slow_links;
 
 use super::*;
 use ringfort_ordered::OrderedMap;
@@ -222,7 +223,7 @@ fn reads_wait_for_large_replies_as_long_as_it_takes_and_the_proxy_is_notified() 
     leader.drain();
     leader.run(5_000);
     assert_eq!(leader.take_replies(), ids.map(|id| (id, "large".to_owned())));
-    for report in [Working::Request(ids[0]), Working::Partition(partition_of("k"))] {
+    for report in [Working::Late(ids[0]), Working::Partition(partition_of("k"))] {
         assert!(leader.reports.iter().filter(|told| **told == report).count() >= 100, "{report:?}");
     }
 }

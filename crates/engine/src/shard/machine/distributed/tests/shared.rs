@@ -176,7 +176,8 @@ fn large_values_and_blocked_clients_keep_a_batch_from_sharing() {
     let mut p = Partition::new().without_follower();
     p.write("SETRANGE b 1048576 x");
     assert!(p.send(&share(1, &["GET b"])).starts_with("NeedsRoom"));
-    assert!(p.send(&share(1, &["GETDEL b"])).starts_with("Unshared(Some"));
+    assert!(p.send(&share(1, &["GETDEL b"])).starts_with("NeedsRoom"));
+    assert!(p.send(&share(1, &["GETRANGE b 0 1"])).starts_with("Unshared(Some"));
     assert_eq!(p.send(&share(1, &["STRLEN b", "APPEND b x"])), "Granted");
     p.send(&hold(2, "f"));
     assert_eq!(p.send(&share(3, &["LPOP f"])), WAITS);
