@@ -83,6 +83,9 @@ pub const SHARED_HOLDS: u16 = 11;
 /// From this level on, nodes report late replies, and leave out of an answer what the proxy has from an earlier attempt.
 pub const KNOWN_BLOCKS: u16 = 11;
 
+/// A proxy that knows this level is told which commands have done much work.
+pub const COSTS: u16 = 11;
+
 /// Returns this build's draft number for `level`, or 0 if the level is final.
 #[inline]
 pub const fn draft_of(level: u16) -> u8 {

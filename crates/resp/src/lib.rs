@@ -14,6 +14,7 @@
 //! - [`rounding`] has the powers and logarithms of each level.
 
 pub mod commands;
+pub mod cost;
 mod decimal;
 pub mod decode;
 mod effect;

@@ -9,6 +9,7 @@ mod activity;
 mod admissions;
 mod blocking;
 mod bursts;
+mod costs;
 mod drain;
 mod history;
 pub(crate) mod hot_keys;
@@ -177,6 +178,7 @@ struct Worker {
     slow_entries: AtomicU32,
     /// One more than the id of the worker's last slow log entry.
     slow_mark: AtomicU64,
+    costs: costs::Costs,
     sampler: hot_keys::Sampler,
     scripts: Mutex<ScriptCache>,
 }

@@ -15,6 +15,7 @@ use crate::commands::{
 use crate::events::{Episode, journal};
 use crate::replies::CommandInfo;
 use crate::replies::recent_args::{self, RecentArgs};
+use crate::stats::Times;
 use crate::{Args, Host, Mode, RingfortQuery};
 use core::sync::atomic::Ordering::Relaxed;
 use order::Order;
@@ -214,10 +215,10 @@ impl Connection {
         }
     }
 
-    /// Counts a command that was answered after `us`, perhaps with the text of an error.
+    /// Counts a command that was answered, perhaps with the text of an error.
     #[inline(always)]
-    pub(crate) fn count(&self, spec: &CommandSpec, us: u64, error: Option<&[u8]>) {
-        self.clients.stats().answered(spec, us, error.is_some());
+    pub(crate) fn count(&self, spec: &CommandSpec, times: Times, error: Option<&[u8]>) {
+        self.clients.stats().answered(spec, times, error.is_some());
         if let Some(error) = error {
             self.count_error(Some(spec), error);
         }
@@ -287,7 +288,11 @@ impl Connection {
         let is_early_poll = |error: &String| {
             auth::has_form_of_tool_login(args) && ErrorClass::of_text(error) == ErrorClass::Loading
         };
-        self.count(spec, 0, error.as_ref().filter(|error| !is_early_poll(error)).map(String::as_bytes));
+        self.count(
+            spec,
+            Times::NONE,
+            error.as_ref().filter(|error| !is_early_poll(error)).map(String::as_bytes),
+        );
     }
 
     /// Appends the reply, or appends nothing and returns the text of the error reply.

@@ -18,8 +18,10 @@ use crate::commands::pubsub;
 use crate::commands::script::{Request, crossing};
 use crate::dispatch::{Dispatch, cross_slot, slots_of};
 use crate::replies::recent_args;
+use crate::session::charges::Answered;
 use crate::session::hub_ops::QueuedHubOp;
 use crate::session::{Due, Pending};
+use crate::stats::Times;
 use crate::{Answer, Args, ClientCommand, Host, Session, Slots, Ticket, connection};
 use ringfort_resp::{
     Command, CommandDecoder, CommandSpec, DISCARDED, ErrorClass, Limits, ReplyWriter, Scope, reply,
@@ -301,14 +303,22 @@ impl Session {
         self.answer_with(ticket, answer);
     }
 
-    /// Records the commands that the partition executed in the statistics and the slow log, each with the latency of
-    /// the whole EXEC.
-    fn count_executed(&self, ticket: Ticket, multi: &Transaction, replies: &[&[u8]]) {
-        let clients = &self.connection.clients;
-        let us = self.replies.asked(ticket).map_or(0, |asked| clients.now_us().saturating_sub(asked.at_us));
+    /// Records the commands that the partition executed in the statistics and the slow log. Each has the latency of
+    /// the whole EXEC, and is charged a part of it.
+    fn count_executed(&mut self, ticket: Ticket, multi: &Transaction, replies: &[&[u8]]) {
+        let (asked, is_next) = (self.replies.asked(ticket), self.replies.is_next(ticket));
+        let latency_us =
+            asked.map_or(0, |asked| self.connection.clients.now_us().saturating_sub(asked.at_us));
         let specs = multi.steps.iter().filter(|(_, step)| matches!(step, Step::Partition));
-        for (((spec, _), reply), command) in specs.zip(replies).zip(multi.commands()) {
-            self.connection.count(spec, us, reply.strip_prefix(b"-"));
+        for (position, (((spec, _), reply), command)) in specs.zip(replies).zip(multi.commands()).enumerate()
+        {
+            let (within, is_oldest) = (Some((multi, position)), is_next && position == 0);
+            let others = self.replies.unanswered() + replies.len() - position - 1;
+            let us = asked
+                .as_ref()
+                .map_or(0, |asked| self.charge(Answered { ticket, asked, within, is_oldest, others }));
+            let clients = &self.connection.clients;
+            self.connection.count(spec, Times { latency_us, charged_us: us }, reply.strip_prefix(b"-"));
             self.notice_flush(reply.strip_prefix(b"-"));
             if spec.scope == Scope::AllPartitions
                 && *reply == OK
@@ -329,12 +339,7 @@ impl Session {
             if clients.is_sample_due() {
                 clients.sample(|| {
                     let keys = recent_args::keys(spec, &shown()).map(<[u8]>::to_vec).collect();
-                    Sample::new(
-                        &self.connection,
-                        keys,
-                        us / replies.len() as u64,
-                        command.len() + reply.len(),
-                    )
+                    Sample::new(&self.connection, keys, us, command.len() + reply.len())
                 });
             }
         }
@@ -369,11 +374,11 @@ impl Session {
                 }
                 Step::Failure(error) => {
                     ReplyWriter::new(&mut out, protocol).error(error);
-                    self.connection.count(spec, 0, Some(error.as_bytes()));
+                    self.connection.count(spec, Times::NONE, Some(error.as_bytes()));
                 }
                 Step::Loaded(reply) => {
                     out.extend_from_slice(reply);
-                    self.connection.count(spec, 0, reply.strip_prefix(b"-"));
+                    self.connection.count(spec, Times::NONE, reply.strip_prefix(b"-"));
                 }
                 // The hub answers later. Remember the offset at which its reply belongs.
                 Step::Connection(whole) if pubsub::is_hub_op(spec) => {

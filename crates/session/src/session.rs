@@ -24,6 +24,7 @@
 mod answers;
 pub(crate) mod audit;
 mod awaited;
+pub(crate) mod charges;
 mod closing;
 mod decode;
 mod ending;
@@ -193,6 +194,7 @@ pub struct Session {
     pub(crate) flush: flush::TimedFlush,
     pub(crate) replies: ReplyQueue,
     recent_args: RecentArgs,
+    charges: charges::Charges,
     pub(crate) pending: OrderedMap<Ticket, Pending>,
     pub(crate) awaited: awaited::Awaited,
     pub(crate) due: Option<Due>,
@@ -236,6 +238,7 @@ impl Session {
             flush: Default::default(),
             replies,
             recent_args: RecentArgs::default(),
+            charges: charges::Charges::default(),
             pending: OrderedMap::new(),
             awaited: Default::default(),
             due: None,

@@ -39,6 +39,25 @@ pub(crate) fn bucket_end_us(bucket: usize) -> Option<u64> {
     (octave < OCTAVES).then(|| ((5 + quarter as u64) << octave).div_ceil(4))
 }
 
+/// The times of a command that was answered, µs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Times {
+    /// From its decoding to its answer.
+    pub(crate) latency_us: u64,
+    /// The part of the latency that no other command of its connection is [charged](crate::session::charges).
+    pub(crate) charged_us: u64,
+}
+
+impl Times {
+    /// The times of a command that is answered as soon as it is decoded.
+    pub(crate) const NONE: Self = Self::alone(0);
+
+    /// The times of a command that no other has waited with.
+    pub(crate) const fn alone(us: u64) -> Self {
+        Self { latency_us: us, charged_us: us }
+    }
+}
+
 /// A count that one thread writes and any thread reads.
 #[derive(Debug, Default)]
 struct Count(AtomicU64);
@@ -60,6 +79,7 @@ impl Count {
 struct CommandCounts {
     calls: Count,
     micros: Count,
+    charged_us: Count,
     rejected: Count,
     failed: Count,
     buckets: [Count; BUCKETS],
@@ -70,6 +90,7 @@ impl Default for CommandCounts {
         Self {
             calls: Count::default(),
             micros: Count::default(),
+            charged_us: Count::default(),
             rejected: Count::default(),
             failed: Count::default(),
             buckets: [const { Count(AtomicU64::new(0)) }; BUCKETS],
@@ -102,13 +123,14 @@ impl Default for Stats {
 }
 
 impl Stats {
-    /// Counts a command that was answered `us` µs after it was decoded.
+    /// Counts a command that was answered.
     #[inline(always)]
-    pub fn answered(&self, spec: &CommandSpec, us: u64, is_error: bool) {
+    pub(crate) fn answered(&self, spec: &CommandSpec, times: Times, is_error: bool) {
         let Some(counts) = self.commands.get(spec.row()) else { return };
         counts.calls.add(1);
-        counts.micros.add(us);
-        counts.buckets[bucket_of(us)].add(1);
+        counts.micros.add(times.latency_us);
+        counts.charged_us.add(times.charged_us);
+        counts.buckets[bucket_of(times.latency_us)].add(1);
         if is_error {
             counts.failed.add(1);
         }
@@ -152,7 +174,7 @@ impl Stats {
             traffic.commands += counts.calls.get();
             // Blocking commands wait on purpose, and those of the connection never reach the data.
             if !spec.is_blocking && spec.scope != Scope::Connection {
-                traffic.micros += counts.micros.get();
+                traffic.charged_us += counts.charged_us.get();
                 traffic
                     .latency
                     .buckets
@@ -194,8 +216,8 @@ pub(crate) struct Traffic {
     pub(crate) bytes: u64,
     /// The times of the commands on data that do not block.
     pub(crate) latency: Histogram,
-    /// The sum of the times in `latency`, µs.
-    pub(crate) micros: u64,
+    /// The time that the commands in `latency` were charged, µs.
+    pub(crate) charged_us: u64,
 }
 
 /// Latencies by bucket; see [`bucket_end_us`].
@@ -250,6 +272,8 @@ pub struct CommandSnapshot {
     pub calls: u64,
     /// Sum of the times from decoding to answer, µs.
     pub micros: u64,
+    /// Like `micros`, but a time in which several commands of a connection have waited counts for only one of them.
+    pub charged_us: u64,
     /// Number of calls that were refused before execution.
     pub rejected: u64,
     /// Number of calls that were answered with an error.
@@ -286,6 +310,7 @@ impl Snapshot {
         for (to, from) in self.commands.iter_mut().zip(&stats.commands).filter(|(_, from)| is_used(from)) {
             to.calls += from.calls.get();
             to.micros += from.micros.get();
+            to.charged_us += from.charged_us.get();
             to.rejected += from.rejected.get();
             to.failed += from.failed.get();
             for (to, from) in to.latency.buckets.iter_mut().zip(&from.buckets) {
@@ -306,6 +331,7 @@ impl Snapshot {
         for (now, base) in self.commands.iter_mut().zip(&base.commands) {
             now.calls = now.calls.saturating_sub(base.calls);
             now.micros = now.micros.saturating_sub(base.micros);
+            now.charged_us = now.charged_us.saturating_sub(base.charged_us);
             now.rejected = now.rejected.saturating_sub(base.rejected);
             now.failed = now.failed.saturating_sub(base.failed);
             for (now, base) in now.latency.buckets.iter_mut().zip(&base.latency.buckets) {
@@ -356,7 +382,7 @@ mod tests {
     fn percentiles_are_the_ends_of_buckets() {
         let stats = Stats::default();
         for us in 1..=1000 {
-            stats.answered(Command::Get.spec(), us, us > 990);
+            stats.answered(Command::Get.spec(), Times::alone(us), us > 990);
         }
         let mut seen = Snapshot::default();
         seen.add(&stats);
@@ -371,7 +397,7 @@ mod tests {
     #[test]
     fn workers_are_added_and_a_base_is_subtracted() {
         let (one, two) = (Stats::default(), Stats::default());
-        one.answered(Command::Get.spec(), 5, false);
+        one.answered(Command::Get.spec(), Times::alone(5), false);
         one.received(10);
         two.rejected(Command::Set.spec());
         two.sent(7);
@@ -383,7 +409,7 @@ mod tests {
         };
         let base = sum();
         assert_eq!((base.calls(), base.used().count(), base.bytes_in, base.bytes_out), (1, 2, 10, 7));
-        one.answered(Command::Get.spec(), 6, true);
+        one.answered(Command::Get.spec(), Times::alone(6), true);
         let later = sum().since(&base);
         assert_eq!((later.calls(), later.used().count(), later.bytes_in), (1, 1, 0));
         assert_eq!(later.used().next().unwrap().1.micros, 6);

@@ -35,6 +35,7 @@ use core::{
 use std::rc::Rc;
 
 use ringfort_rdb::Texts;
+use ringfort_resp::cost::{Cost, Label};
 use ringfort_resp::{Protocol, ReplyWriter};
 
 use crate::{
@@ -75,6 +76,8 @@ pub struct Task {
     is_recorded: bool,
     /// The steps that the command had counted at its last pause.
     paused_at: Rc<Cell<usize>>,
+    /// The label under which the cost of each slice is noted.
+    label: Option<Label>,
 }
 
 /// The end of a task.
@@ -149,6 +152,7 @@ impl Task {
             is_applied: false,
             is_recorded: false,
             paused_at,
+            label: None,
         }
     }
 
@@ -169,6 +173,7 @@ impl Task {
             is_applied: false,
             is_recorded: false,
             paused_at: Rc::default(),
+            label: None,
         }
     }
 
@@ -189,6 +194,9 @@ impl Task {
     /// If the task has already finished.
     pub fn resume(&mut self, store: &mut Store) -> Option<Vec<u8>> {
         store.count_spent(self.steps);
+        if let Some(label) = self.label {
+            store.note_cost(Cost::of_slice(label, self.steps));
+        }
         store.free_garbage(self.steps);
         self.run_slice(store)
     }
@@ -215,6 +223,11 @@ impl Task {
     /// The steps never fall, so a replica that finishes the command in fewer slices finds its work above the budget too.
     pub fn unfinished_work(&self) -> usize {
         self.paused_at.get()
+    }
+
+    /// Makes the task [note the cost](Store::note_cost) of its further slices.
+    pub fn set_label(&mut self, label: Label) {
+        self.label = Some(label);
     }
 
     /// Declares that the command comes from the log.

@@ -39,6 +39,7 @@
 use crate::carried::reports::Publishes;
 use crate::frame::{self, FRAME_BYTES_MAX, FrameKind, Reader, WireError, put_bytes};
 use core::num::NonZeroU16;
+use ringfort_resp::cost::Label;
 use ringfort_resp::{Command, Protocol};
 use ringfort_ring::PartitionId;
 use smallvec::SmallVec;
@@ -569,6 +570,22 @@ impl<'a> CommandBody<'a> {
     pub fn each_arg(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let mut r = Reader::new(self.args, "command arguments");
         (0..self.argc & ARGC_BITS).map_while(move |_| r.bytes().ok())
+    }
+
+    /// The label of the client's command that this body executes. `None` for an EXEC, whose commands have their own.
+    pub fn label(&self) -> Option<Label> {
+        match Command::from_u16(self.command)? {
+            Command::Exec => None,
+            Command::WithCopiedKeys => Self::decode(self.first_arg()?).ok()?.own_label(),
+            _ => self.own_label(),
+        }
+    }
+
+    fn own_label(&self) -> Option<Label> {
+        let command = Command::from_u16(self.command)?;
+        // A function call carries a last argument that the client did not send.
+        let sent = self.args_len().saturating_sub(command.is_function_call().into());
+        Some(Label::of(command, &mut self.each_arg().take(sent)))
     }
 
     /// The arguments, if there are exactly two.

@@ -11,12 +11,16 @@
 //! | 8 | id of a request |
 //! | 9 | id of an [accepted](Working::Accepted) write (8), then 1 (1); sent once |
 //! | 9 | id of a request whose reply is [late](Working::Late) (8), then 2 (1) |
+//! | 12 | [`Cost`]: command (2), digest (4), starts (2), steps (4); only to a proxy that knows level 11 |
 //! | 15 | [`Timing`]: a turn (0), reads (1) or writes (2); partition (2); queue, commit and execution, µs (4 each); sent once |
 //! | over 16 | a report of held slots; see `distributed/long_holds.rs` |
 
 use crate::frame::{self, FrameKind, Reader, WireError};
+use ringfort_resp::cost::{Cost, Label};
 use ringfort_ring::PartitionId;
 
+/// Size of the body of a [`Cost`].
+const COST_BYTES: usize = 12;
 /// Size of the body of a [`Timing`].
 const TIMING_BYTES: usize = 15;
 
@@ -38,6 +42,8 @@ pub enum Working {
     Accepted(u64),
     /// The requests that were just answered took long.
     Timing(Timing),
+    /// A command has done much work. The frame precedes the replies of its turn.
+    Cost(Cost),
     /// Like [`Working::Overdue`], for a script that cannot be killed.
     Unkillable(PartitionId),
 }
@@ -145,6 +151,12 @@ impl Working {
                 out.push(2);
             }
             Self::Timing(timing) => timing.encode(out),
+            Self::Cost(Cost { label, starts, steps }) => {
+                out.extend_from_slice(&label.command.to_le_bytes());
+                out.extend_from_slice(&label.digest.to_le_bytes());
+                out.extend_from_slice(&starts.to_le_bytes());
+                out.extend_from_slice(&steps.to_le_bytes());
+            }
             Self::Unkillable(partition) => {
                 out.extend_from_slice(&partition.0.to_le_bytes());
                 out.push(3);
@@ -166,6 +178,10 @@ impl Working {
             _ if body.len() == size_of::<u64>() => Ok(Self::Request(r.u64()?)),
             [id @ .., 1] if id.len() == size_of::<u64>() => Ok(Self::Accepted(r.u64()?)),
             [id @ .., 2] if id.len() == size_of::<u64>() => Ok(Self::Late(r.u64()?)),
+            _ if body.len() == COST_BYTES => {
+                let label = Label { command: r.u16()?, digest: r.u32()? };
+                Ok(Self::Cost(Cost { label, starts: r.u16()?, steps: r.u32()? }))
+            }
             _ if body.len() == TIMING_BYTES => Timing::decode(r).map(Self::Timing),
             _ => Err(r.malformed()),
         }
@@ -188,6 +204,7 @@ mod tests {
             Working::Request(u64::MAX - 1),
             Working::Accepted(u64::MAX - 1),
             Working::Late(u64::MAX - 1),
+            Working::Cost(Cost::of_start(Label { command: 300, digest: u32::MAX - 1 }, 70_000)),
             Working::Timing(Timing::new(Subject::Turn, [0, 0, 7])),
             Working::Timing(Timing::new(Subject::Reads(partition), [1, 0, 3])),
             Working::Timing(Timing::new(Subject::Writes(partition), [1, u64::MAX, 3])),

@@ -122,6 +122,10 @@ impl Proxy {
         if let Working::Request(request) | Working::Late(request) = working {
             self.follow_awaited_reply(link, request, matches!(working, Working::Late(_)));
         }
+        if let Working::Cost(cost) = working {
+            self.shared.add_cost(cost);
+            return Ok(());
+        }
         for (origin, error) in self.upstream.working(link, working) {
             self.deliver(origin, Answer::Copied(error));
         }

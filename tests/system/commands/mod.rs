@@ -23,5 +23,6 @@ mod resident;
 mod scan;
 pub(crate) mod scripts;
 mod settings;
+mod slow_log;
 mod strings;
 pub(crate) mod transactions;

@@ -278,6 +278,7 @@ impl Group {
             return false;
         };
         reply.splice(..0, read.version.drain(..));
+        ports.report_costs_for(read.origin, machine.store());
         ports.reply_owned(read.origin, reply);
         self.cx.times.answer_read(read.since_us, read.started_us);
         self.cx.long.read = None;

@@ -12,6 +12,7 @@
 pub(super) mod always_ok;
 pub(crate) mod awaited;
 mod c_library;
+mod costs;
 mod deferred;
 pub(crate) mod distributed;
 mod following;
@@ -550,6 +551,9 @@ impl PartitionMachine {
                         _ => self.apply_in_session(&op, op_context, &mut reply),
                     };
                     turns.spent += self.store.take_spent();
+                    if self.store.has_costs() {
+                        answers.report_costs(position, &self.store);
+                    }
                     match outcome {
                         Outcome::Replied => answers.answer(position, Status::Done(&reply)),
                         Outcome::RepliedLarge => {
@@ -728,7 +732,10 @@ impl PartitionMachine {
                         writer.error(OUT_OF_MEMORY);
                     }
                     Some(command) => {
-                        let task = self.begin_command(op, op_context, &body, command, &args, &mut writer);
+                        let spent_before = self.store.spent();
+                        let mut task = self.begin_command(op, op_context, &body, command, &args, &mut writer);
+                        let spent = self.store.spent().saturating_sub(spent_before);
+                        costs::note_if_costly(&self.store, op.body, spent, task.as_mut());
                         if let Some(mut task) = task {
                             // Run the first slice at once, since a potentially long command is often short: LREM may
                             // find its element early.

@@ -169,6 +169,8 @@ pub trait Ports {
     fn reply_owned(&mut self, origin: Origin, reply: Vec<u8>) {
         self.reply(origin, Status::Done(&reply));
     }
+    /// Reports the costs that `store` has noted, if the reply that `origin` is about to get cannot wait for the turn's report.
+    fn report_costs_for(&mut self, _origin: Origin, _store: &Store) {}
     /// Reports that the write of `origin` is in the leader's log and will be answered with OK, so that its client need not
     /// wait for the commit. Returns the recipient of the real reply.
     fn accept(&mut self, origin: Origin) -> Origin {

@@ -5,6 +5,7 @@
 use super::Group;
 use super::writes::Inflight;
 use crate::clock::Now;
+use ringfort_resp::cost::Cost;
 use ringfort_wire::working::{Subject, Timing};
 use smallvec::SmallVec;
 use std::collections::VecDeque;
@@ -13,6 +14,9 @@ use std::collections::VecDeque;
 /// delays only some commits.
 const SLOW_COMMIT_US: u64 = 2_000;
 const SLOW_COMMITS: u8 = 16;
+
+/// The steps of a long command between two reports of its cost: a few milliseconds.
+const REPORTED_STEPS: u64 = 1 << 16;
 
 /// The times of one replica's requests.
 #[derive(Debug, Default)]
@@ -113,6 +117,14 @@ impl Group {
         if let Some(own) = self.cx.writes.inflight.iter_mut().find(|own| own.index == index) {
             own.times.held_us = Some(self.cx.times.turn_us);
         }
+    }
+
+    /// Takes the costs that are due for a report. Those of a follower are dropped, because no client has waited for them.
+    #[inline]
+    pub(crate) fn take_costs(&self) -> Vec<Cost> {
+        let Some(machine) = self.cx.partition() else { return Vec::new() };
+        let costs = machine.store().take_costs(if self.has_long_work() { REPORTED_STEPS } else { 1 });
+        if self.cx.raft.is_leader() { costs } else { Vec::new() }
     }
 
     /// Passes the times of the writes and reads that were answered in the turn that ends at `now` to `report`.

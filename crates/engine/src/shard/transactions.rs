@@ -20,6 +20,7 @@ use finisher::{Finisher, FinisherRequest};
 use ringfort_cluster::node_report::ProxyScript;
 use ringfort_ordered::OrderedMap;
 use ringfort_ring::PartitionId;
+use ringfort_store::Store;
 use ringfort_wire::distributed::{Announcement, AttemptId, HoldReport, Step, StepAnswer};
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::request::Status;
@@ -59,6 +60,12 @@ impl<P: Ports> Answers for Recipients<'_, P> {
         // Each origin is cleared as it is used, so none is answered twice.
         if let Some(origin) = self.origins.get_mut(position) {
             self.ports.reply(std::mem::replace(origin, Origin::None), status);
+        }
+    }
+
+    fn report_costs(&mut self, position: usize, store: &Store) {
+        if let Some(origin) = self.origins.get(position) {
+            self.ports.report_costs_for(*origin, store);
         }
     }
 

@@ -2,6 +2,7 @@
 //! and clients.
 
 mod clients;
+mod costs;
 mod links;
 mod peers;
 
@@ -27,7 +28,7 @@ use ringfort_session::clients::{ClientMemory, Clients};
 use ringfort_session::hub::HUB_CLIENT;
 use ringfort_session::slab::Slab;
 use ringfort_session::{Answer, TOO_MANY_LARGE, Ticket};
-use ringfort_store::{LargeValue, REPLY_BYTES_MAX};
+use ringfort_store::{LargeValue, REPLY_BYTES_MAX, Store};
 use ringfort_wire::request::{Reply, Status};
 use ringfort_wire::working::Working;
 use ringfort_wire::{ClusterMap, GroupId, MetaAnswer};
@@ -76,6 +77,8 @@ pub(super) struct PortTable {
     /// Time before which no further read with a large reply is executed, µs.
     next_large_us: u64,
     pub(super) now_us: u64,
+    /// Reads the monotonic clock, in µs. `None` if the worker reports no times.
+    pub(super) clock: Option<fn() -> u64>,
 }
 
 impl PortTable {
@@ -105,6 +108,7 @@ impl PortTable {
             is_large_read_executed: false,
             next_large_us: 0,
             now_us: 0,
+            clock: None,
         }
     }
 
@@ -247,6 +251,10 @@ impl Ports for PortTable {
             }
             _ => self.reply_anywhere(origin, status),
         }
+    }
+
+    fn report_costs_for(&mut self, origin: Origin, store: &Store) {
+        self.report_costs_to_client(origin, store);
     }
 
     fn refuse_sealed(&mut self, group: GroupId, origin: Origin, access: Access, body: &[u8]) {

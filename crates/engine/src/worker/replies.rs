@@ -271,6 +271,13 @@ impl LinkReplies {
         has_room
     }
 
+    /// Like [`Self::put_report`], but the frames leave before the small replies that are queued.
+    pub(super) fn put_report_ahead(&mut self, limits: &Limits, encode: impl FnOnce(&mut Vec<u8>)) {
+        let queued = self.small.len();
+        self.put_report(limits, encode);
+        self.small.rotate_left(queued);
+    }
+
     /// The partitions and requests that wait for other replies on this link.
     pub(super) fn delayed(&self) -> Vec<Working> {
         let groups: OrderedSet<GroupId> =

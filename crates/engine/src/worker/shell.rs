@@ -86,6 +86,7 @@ fn run_dyn(options: ShellOptions, ready: Box<dyn FnOnce() + '_>) -> anyhow::Resu
     let disk = Arc::new(disk);
     let mut core = Core::new(options.core.clone(), Arc::clone(&options.shared), &options.map, disk.clone())?;
     core.enable_timings();
+    core.enable_costs(crate::clock::boot_us);
     if std::env::var_os(IGNORE_LOST_TIME).is_none_or(|value| value != "1") {
         core.count_lost_time(crate::clock::thread_cpu_us);
     }

@@ -192,7 +192,7 @@ const PARTLY: &[(&str, &str)] = &[
     ("setbit", "writes only bits below 2^28, the largest value"),
     (
         "slowlog|get",
-        "only commands sent to the same port; timed from decoding to reply; each worker adds at most 100 entries per second, so that a stall does not slow it further",
+        "only commands sent to the same port; timed from decoding to reply, but the commands of a pipeline divide their time; each worker adds at most 100 entries per second, so that a stall does not slow it further",
     ),
     ("sort", "as SORT_RO, and counted as SORT_RO without STORE"),
     (

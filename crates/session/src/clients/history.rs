@@ -120,18 +120,19 @@ impl Clients {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::stats::Times;
     use ringfort_resp::Command;
 
     #[test]
     fn an_interval_has_only_its_own_commands_and_lasts_an_hour() {
         let clients = Clients::new(2, Default::default());
         let intervals = || Vec::from(clients.history.lock().intervals.clone());
-        clients.worker(0).stats().answered(Command::Get.spec(), 1000, false);
+        clients.worker(0).stats().answered(Command::Get.spec(), Times::alone(1000), false);
         clients.record_history(5);
         clients.record_history(10);
         let worker = clients.worker(1);
-        worker.stats().answered(Command::Get.spec(), 3, true);
-        worker.stats().answered(Command::BLPop.spec(), 9_000_000, false);
+        worker.stats().answered(Command::Get.spec(), Times::alone(3), true);
+        worker.stats().answered(Command::BLPop.spec(), Times::alone(9_000_000), false);
         worker.stats().failed_with(b"WRONGTYPE x");
         worker.stats().failed_with(b"MOVED 1 x");
         clients.record_history(15);

@@ -23,7 +23,7 @@ pub(crate) struct SlowEntry {
     pub(crate) id: u64,
     /// When it was answered, s since 1970.
     pub(crate) unix_s: u64,
-    /// From decoding to answer, µs.
+    /// The time that the command was [charged](crate::session::charges), µs.
     pub(crate) us: u64,
     pub(crate) args: Vec<Vec<u8>>,
     pub(crate) addr: String,

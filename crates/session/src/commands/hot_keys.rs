@@ -112,7 +112,11 @@ fn write(tracking: &Tracking, end: &Moment, sampled: &Sampled, out: &mut ReplyWr
     let numbers = [
         ("sampled-commands-selected-slots-us", has_slots && ratio > 1, sampled.us),
         ("all-commands-selected-slots-us", has_slots, sampled.us.saturating_mul(ratio)),
-        ("all-commands-all-slots-us", true, (end.traffic.micros - start.traffic.micros).max(sampled.us)),
+        (
+            "all-commands-all-slots-us",
+            true,
+            (end.traffic.charged_us - start.traffic.charged_us).max(sampled.us),
+        ),
         ("net-bytes-sampled-commands-selected-slots", has_slots && ratio > 1, sampled.bytes),
         ("net-bytes-all-commands-selected-slots", has_slots, sampled.bytes.saturating_mul(ratio)),
         (

@@ -518,12 +518,12 @@ impl Info<'_> {
     fn command_stats(&self, out: &mut Lines<'_>) {
         out.title("Commandstats");
         for (spec, c) in self.counted.used() {
-            let per_call = c.micros as f64 / c.calls.max(1) as f64;
+            let per_call = c.charged_us as f64 / c.calls.max(1) as f64;
             out.line(
                 &format!("cmdstat_{}", spec.name),
                 &format_args!(
                     "calls={},usec={},usec_per_call={per_call:.2},rejected_calls={},failed_calls={}",
-                    c.calls, c.micros, c.rejected, c.failed
+                    c.calls, c.charged_us, c.rejected, c.failed
                 ),
             );
         }

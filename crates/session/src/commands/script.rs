@@ -417,7 +417,7 @@ impl Session {
         if let Some(asked) = self.replies.answer(ticket, Answer::Copied(&reply))
             && !reply.is_empty()
         {
-            self.answered(&asked, reply.strip_prefix(b"-"), reply.len(), is_next);
+            self.answered(ticket, &asked, reply.strip_prefix(b"-"), reply.len(), is_next);
         }
         self.follow_cross_slot();
     }

@@ -103,6 +103,15 @@ impl RecentArgs {
         Some(with_count(args, count))
     }
 
+    /// The number of a command's arguments with its name, also those that are not shown; `None` when they were not kept.
+    pub(crate) fn args_len(&self, range: ArgsRange) -> Option<usize> {
+        if range.is_whole {
+            return self.get(range).map(|args| args.len());
+        }
+        let from = usize::try_from(range.at.checked_sub(self.start)?).ok()?;
+        take_u32(&mut self.bytes.get(from..from + range.len as usize)?)
+    }
+
     /// The size of a command as it was received; 0 if it was not kept. Of a long command, only the arguments that the slow
     /// log shows are counted.
     pub(crate) fn command_bytes(&self, range: ArgsRange) -> usize {

@@ -1,12 +1,14 @@
 //! Files the replies of a session's commands, its own and the host's, and counts them for the statistics and the slow
 //! log.
 
+use super::charges::Answered;
 use super::resends::invites_resend;
 use super::{Host, Mode, Pending, Session};
 use crate::clients::hot_keys::Sample;
 use crate::commands::{info, monitor, pubsub};
 use crate::connection::unauthenticated::Allowance;
 use crate::replies::{self, CommandInfo, recent_args};
+use crate::stats::Times;
 use crate::{Answer, Ticket};
 use ringfort_resp::{Command, CommandSpec, ReplyWriter, error_reply};
 
@@ -26,7 +28,7 @@ impl Session {
         {
             let is_next = self.replies.is_next(ticket);
             if let Some(asked) = self.replies.answer_ok(ticket) {
-                self.answered(&asked, None, replies::OK.len(), is_next);
+                self.answered(ticket, &asked, None, replies::OK.len(), is_next);
             }
         } else {
             self.answer_any(ticket, reply);
@@ -77,7 +79,7 @@ impl Session {
         if asked.spec.is_write {
             self.batch.notice_reply(asked.spec, copied);
         }
-        self.answered(&asked, error, reply_bytes, is_next);
+        self.answered(ticket, &asked, error, reply_bytes, is_next);
         self.count_held();
         self.follow_cross_slot();
     }
@@ -87,15 +89,18 @@ impl Session {
     #[inline(always)]
     pub(crate) fn answered(
         &mut self,
+        ticket: Ticket,
         asked: &CommandInfo,
         error: Option<&[u8]>,
         reply_bytes: usize,
         is_oldest: bool,
     ) {
-        let (clients, us) =
-            (&self.connection.clients, self.connection.clients.now_us().saturating_sub(asked.at_us));
         if !asked.is_counted {
-            self.connection.count(asked.spec, us, error);
+            let others = self.replies.unanswered();
+            let us = self.charge(Answered { ticket, asked, within: None, is_oldest, others });
+            let clients = &self.connection.clients;
+            let latency_us = clients.now_us().saturating_sub(asked.at_us);
+            self.connection.count(asked.spec, Times { latency_us, charged_us: us }, error);
             // As in Redis, the slow log shows the commands of a transaction in place of its EXEC.
             if clients.is_slow(us) && asked.spec.command != Command::Exec {
                 self.log_slow(asked, us);
@@ -156,7 +161,7 @@ impl Session {
         if !self.is_silent {
             self.replies.write_raw(|out| out.extend_from_slice(reply));
         }
-        self.connection.count(spec, 0, reply.strip_prefix(b"-"));
+        self.connection.count(spec, Times::NONE, reply.strip_prefix(b"-"));
         self.log_if_all_are_slow(spec, start);
     }
 

@@ -13,6 +13,7 @@
 use crate::clients::hot_keys::Sample;
 use crate::connection::{Connection, Silence};
 use crate::replies::{CommandInfo, recent_args};
+use crate::stats::Times;
 use crate::{Args, ClientCommand, Host, Session, Slots, Ticket};
 use core::ops::Range;
 use ringfort_resp::decode::split_whole;
@@ -250,19 +251,26 @@ impl Session {
         us: u64,
         answer: impl FnOnce(Args<'_>, &mut ReplyWriter<'_>) -> bool,
     ) -> bool {
-        let connection = &self.connection;
+        let (connection, is_alone) = (&self.connection, self.replies.unanswered() == 0);
         let args = Args::from_ranges(self.input.bytes(), &ranges[fast.args.clone()], connection.database);
 
         let is_answered = self.replies.write_raw(|out| {
             let (start, capacity) = (out.len(), out.capacity());
             let is_answered = answer(args, &mut ReplyWriter::new(out, connection.protocol()));
             if is_answered {
-                connection.count(fast.spec, us, out[start..].strip_prefix(b"-"));
+                // Any earlier command has waited during this time too, and is charged for it.
+                let charged_us =
+                    if is_alone { self.charges.take_all(us, connection.clients.now_us()) } else { 0 };
+                connection.count(
+                    fast.spec,
+                    Times { latency_us: us, charged_us },
+                    out[start..].strip_prefix(b"-"),
+                );
                 if connection.clients.is_sample_due() {
                     connection.sample_fast(
                         fast.spec,
                         args,
-                        us,
+                        charged_us,
                         fast.end - self.input.start() + out.len() - start,
                     );
                 }

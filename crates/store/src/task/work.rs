@@ -16,7 +16,9 @@
 //! Lookups, writes of records, arguments and replies are counted for every command. A command itself counts whatever else grows
 //! with its data. `crates/measure/src/work.rs` checks that for each row of the command table.
 
-use core::cell::Cell;
+use core::cell::{Cell, RefCell};
+
+use ringfort_resp::cost::Cost;
 
 use crate::{
     Store,
@@ -25,6 +27,9 @@ use crate::{
 
 /// Bytes of a key whose slot and hash are computed in a step.
 const KEY_BYTES_PER_STEP: usize = 16;
+
+/// Most costs that wait to be taken. Further ones are dropped.
+const COSTS_MAX: usize = 256;
 
 /// The counters of one store. They are no part of its replicated state: only differences of `charged` are equal between replicas.
 #[derive(Debug, Default)]
@@ -35,6 +40,8 @@ pub(crate) struct StepCounters {
     reported: Cell<usize>,
     /// Steps of this replica alone that [`Store::take_spent`] has not reported yet.
     local: Cell<usize>,
+    /// The commands that have done much work since [`Store::take_costs`].
+    costs: RefCell<Vec<Cost>>,
 }
 
 impl Store {
@@ -50,6 +57,35 @@ impl Store {
     pub fn take_spent(&self) -> usize {
         let unreported = self.work().wrapping_sub(self.steps.reported.replace(self.work()));
         self.steps.local.take().saturating_add(unreported)
+    }
+
+    /// Returns what [`Store::take_spent`] would, without resetting it.
+    #[inline]
+    pub fn spent(&self) -> usize {
+        self.steps.local.get().saturating_add(self.work().wrapping_sub(self.steps.reported.get()))
+    }
+
+    /// Notes that a command has done much work, for the slow log. No result depends on that.
+    pub fn note_cost(&self, cost: Cost) {
+        let mut costs = self.steps.costs.borrow_mut();
+        match costs.iter().rposition(|noted| noted.label == cost.label) {
+            Some(i) => costs[i].add(cost),
+            None if costs.len() < COSTS_MAX => costs.push(cost),
+            None => {}
+        }
+    }
+
+    /// Whether any noted cost waits to be taken.
+    #[inline]
+    pub fn has_costs(&self) -> bool {
+        !self.steps.costs.borrow().is_empty()
+    }
+
+    /// Takes the noted costs if they have at least `steps_min` steps together.
+    #[inline]
+    pub fn take_costs(&self, steps_min: u64) -> Vec<Cost> {
+        let steps: u64 = self.steps.costs.borrow().iter().map(|cost| u64::from(cost.steps)).sum();
+        if steps >= steps_min { self.steps.costs.take() } else { Vec::new() }
     }
 
     /// Adds steps to [`Store::take_spent`], but not to [`Store::work`].

@@ -2,7 +2,7 @@
 //! other command waits for those before it.
 
 use super::context::{Call, Context, Effect, too_many_replies};
-use super::runs::{Runs, key_hashes};
+use super::runs::{Runs, key_hashes, label_of, report_cost};
 use super::script::Ended;
 use super::{Stop, commands, copied_keys};
 use crate::transaction::attempt::REPLIES_BYTES_MAX;
@@ -112,7 +112,9 @@ pub(super) async fn execute(context: &mut Context, exec: &ClientCommand<'_>) -> 
         if is_script {
             runs.start(context, &command, members.checked_sub(1)).await?;
         } else {
+            let work_before = context.work;
             let reply = commands::execute(context, &command).await?;
+            report_cost(context, label_of(&command), context.work.saturating_sub(work_before));
             append(context, &reply, &mut out)?;
         }
     }

@@ -18,6 +18,7 @@ use super::{Pace, Request, Stop, commands};
 use crate::transaction::plan::is_about_all_keys;
 use ringfort_lua::Step;
 use ringfort_ordered::{OrderedMap, OrderedSet};
+use ringfort_resp::cost::{Cost, Label};
 use ringfort_resp::{Command, reply};
 use ringfort_session::{ClientCommand, OwnedCommand, Slots, script_client};
 use twox_hash::XxHash3_64;
@@ -28,6 +29,9 @@ const RUNS_MAX: usize = 64;
 const CONCURRENT_BYTES_MAX: usize = 16 << 20;
 /// Bytes that each key counts with which concurrent scripts have used.
 const USE_BYTES: usize = 48;
+
+/// The steps that each call adds to the cost of its script, for the way to its partition.
+const CALL_STEPS: u64 = 128;
 
 const IN_TURN: Stop = Stop::NeedsPace(Pace::Deferring);
 
@@ -57,6 +61,8 @@ struct LastUse {
 #[derive(Default)]
 pub(super) struct Runs {
     states: Vec<State>,
+    /// The label of each script, and the steps that it has caused, for the slow log.
+    costs: Vec<(Label, u64)>,
     calls: Calls,
     /// The hashes of the scripts' declared keys.
     declared: OrderedSet<u64>,
@@ -86,6 +92,7 @@ impl Runs {
         member: Option<usize>,
     ) -> Result<(), Stop> {
         self.declared.extend(key_hashes(script));
+        self.costs.push((label_of(script), 0));
         self.states.push(match script::start(context, script).await? {
             Ok(run) => State::Running(Box::new(run.in_group(member))),
             Err(error) => State::Ended(Ended::with_error(&error)),
@@ -103,6 +110,7 @@ impl Runs {
             result => result?,
         }
         (self.declared, self.uses, self.uncharged, context.script_bytes) = Default::default();
+        self.costs.drain(..).for_each(|(label, steps)| report_cost(context, label, steps));
         let ended = |state| if let State::Ended(ended) = state { Some(ended) } else { None };
         Ok(self.states.drain(..).filter_map(ended).collect())
     }
@@ -126,6 +134,7 @@ impl Runs {
         let waiting = run.take_waiting();
         context.work += units;
         self.slice_units += units;
+        self.costs[i].1 += units;
         context.script_bytes = run.count_bytes(context.script_bytes);
         if self.states.len() > 1 {
             let bytes = context.script_bytes + self.uses.len() * USE_BYTES;
@@ -262,6 +271,7 @@ impl Runs {
     /// Answers a script's call. The scripts share one budget, so it does not matter which is charged for the work.
     fn answer(&mut self, i: usize, reply: &[u8]) -> Result<(), Stop> {
         let work = core::mem::take(&mut self.uncharged);
+        self.costs[i].1 += work + CALL_STEPS;
         self.running(i).map(|run| run.answer(reply, work))
     }
 
@@ -292,6 +302,22 @@ async fn call_alone(
     };
     context.mode = outer_mode;
     Ok(reply)
+}
+
+/// The label under which the cost of a client's command is reported.
+pub(super) fn label_of(command: &ClientCommand<'_>) -> Label {
+    let name = command.spec.command;
+    // A function call carries a last argument that the client did not send.
+    let sent = command.args.len().saturating_sub(1 + usize::from(name.is_function_call()));
+    Label::of(name, &mut command.args.rest().take(sent))
+}
+
+/// Tells the sessions of this worker of a command that it has executed itself, if that has taken many `steps`.
+pub(super) fn report_cost(context: &Context, label: Label, steps: u64) {
+    let steps = usize::try_from(steps).unwrap_or(usize::MAX);
+    if steps >= Cost::STEPS_MIN {
+        context.shared.clients.add_cost(Cost::of_start(label, steps));
+    }
 }
 
 /// The hashes of the keys in a reply to SCAN; `None` for an error.

@@ -8,6 +8,7 @@ use super::turns::Answers;
 use super::{PartitionMachine, parse};
 use ringfort_resp::Command;
 use ringfort_resp::rounding::has_foreign_result;
+use ringfort_store::Store;
 use ringfort_wire::functions::Functions;
 use ringfort_wire::request::Status;
 use ringfort_wire::transaction::Commands;
@@ -45,6 +46,10 @@ impl<A: Answers> Answers for AgreedAnswers<'_, A> {
         if !has_foreign_result() {
             self.0.answer(position, status);
         }
+    }
+
+    fn report_costs(&mut self, position: usize, store: &Store) {
+        self.0.report_costs(position, store);
     }
 
     fn postpone(&mut self, position: usize, id: OpId) {

@@ -1,7 +1,7 @@
 //! Executes reads on a partition's state. They are not logged, and change nothing that is replicated.
 
 use super::script::Invocation;
-use super::{MALFORMED, PartitionMachine, parse};
+use super::{MALFORMED, PartitionMachine, costs, parse};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_store::{ExpiredKey, KeyLocation, LargeValue, Name, ReadContext, Task};
 use ringfort_wire::Version;
@@ -62,6 +62,22 @@ impl PartitionMachine {
 
     /// Like [`PartitionMachine::read_begin`], at a time that may be before log time.
     pub(super) fn read_begin_at(
+        &self,
+        now_ms: u64,
+        is_replica: bool,
+        steps: usize,
+        command: &[u8],
+        out: &mut Vec<u8>,
+    ) -> (ReadOutcome, Option<Task>) {
+        let spent_before = self.store.spent();
+        let (outcome, mut task) = self.execute_read(now_ms, is_replica, steps, command, out);
+        let spent = self.store.spent().saturating_sub(spent_before);
+        costs::note_if_costly(&self.store, command, spent, task.as_mut());
+        (outcome, task)
+    }
+
+    #[inline(always)]
+    fn execute_read(
         &self,
         now_ms: u64,
         is_replica: bool,

@@ -70,6 +70,8 @@ pub(super) enum Runner {
 pub(in crate::shard) trait Answers {
     /// The operation at `position` has this outcome.
     fn answer(&mut self, position: usize, status: Status<'_>);
+    /// The operation at `position` is about to be answered, and `store` has noted costs.
+    fn report_costs(&mut self, _position: usize, _store: &Store) {}
     /// The operation at `position` waits for a slot as the member `id`, or is a copy of that member.
     fn postpone(&mut self, _position: usize, _id: OpId) {}
     /// The member `id`, which may come from an earlier entry, has this reply.
@@ -193,6 +195,7 @@ impl PartitionMachine {
             }
         }
         let Some(mut reply) = self.resume(task) else { return Ok(false) };
+        answers.report_costs(position, &self.store);
         self.sequence_number(&mut reply);
         self.name_full_node(&mut reply);
         match running.take() {

@@ -262,6 +262,11 @@ impl Core {
         self.reporting.enable_timings()
     }
 
+    /// Lets the worker report which commands do much work. It reads `clock`, which is that of [`Now::boot_us`], after each.
+    pub(in crate::worker) fn enable_costs(&mut self, clock: fn() -> u64) {
+        self.cx.ports.clock = Some(clock);
+    }
+
     /// Answers a read of pinned bytes.
     pub fn backup_read_done(&mut self, piece: BackupPiece) {
         self.storage.backup_read_done(&mut self.cx, piece)

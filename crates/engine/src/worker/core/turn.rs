@@ -24,7 +24,7 @@
 //! The shell then sends one buffer to each peer, link and client.
 
 use super::Core;
-use super::reporting::stats::{count_changes, record_commit_times};
+use super::reporting::stats::{count_changes, record_commit_times, report_costs};
 use crate::clock::{Clock, Now};
 
 impl Core {
@@ -108,6 +108,7 @@ impl Core {
     fn answer_reads(&mut self, driven: &[u16], started: Now, after: Now) {
         record_commit_times(&mut self.cx, driven, after);
         self.cx.clients.set_now(after.boot_us);
+        report_costs(&mut self.cx, driven, self.rounds.long_groups());
         self.commands.finish_reads(&mut self.cx, &mut self.rounds, after);
         self.commands.local_reads().serve(&mut self.cx, after);
         self.reporting.report_timings(&mut self.cx, driven, started, after);

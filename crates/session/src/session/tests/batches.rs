@@ -1,5 +1,6 @@
 //! The steps in which a proxy's session hands a pipeline to its host.
 
+mod charges;
 mod gaps;
 mod messages;
 mod model;

@@ -229,13 +229,13 @@ fn slow_commands_are_kept() {
     let mut pair = Pair::new();
     pair.set_wall(1_700_000_000_000_000);
     pair.say(0, "CLIENT SETNAME me");
-    pair.sessions[0].push_input(b"GET fast\r\nSET slow value\r\n");
-    let tickets = [0, 1].map(|_| pair.sessions[0].next(&pair.host).unwrap().ticket);
-    pair.set_now(9_999);
-    pair.sessions[0].answer(tickets[0], b"$-1\r\n");
-    pair.set_now(10_000);
-    pair.sessions[0].answer(tickets[1], b"+OK\r\n");
-    pair.go_on(0);
+    for (command, answered_us) in [("SET fast value\r\n", 9_999), ("SET slow value\r\n", 19_999)] {
+        pair.sessions[0].push_input(command.as_bytes());
+        let ticket = pair.sessions[0].next(&pair.host).unwrap().ticket;
+        pair.set_now(answered_us);
+        pair.sessions[0].answer(ticket, b"+OK\r\n");
+        pair.go_on(0);
+    }
     assert_eq!(pair.say(1, "SLOWLOG LEN"), ":1\r\n");
     assert_eq!(
         pair.say(1, "SLOWLOG GET"),
@@ -258,11 +258,11 @@ fn slow_commands_are_kept() {
 #[test]
 fn latencies_are_reported_as_in_redis() {
     let mut pair = Pair::new();
-    for us in [1u64, 3, 3, 100] {
-        pair.set_now(0);
+    for (start_us, us) in [(0, 1), (1000, 3), (2000, 3), (3000, 100)] {
+        pair.set_now(start_us);
         pair.sessions[0].push_input(b"GET a\r\n");
         let ticket = pair.sessions[0].next(&pair.host).unwrap().ticket;
-        pair.set_now(us);
+        pair.set_now(start_us + us);
         pair.sessions[0].answer(ticket, b"$-1\r\n");
         pair.go_on(0);
     }

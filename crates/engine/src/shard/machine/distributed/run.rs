@@ -9,7 +9,7 @@ use super::queues::Grant;
 use crate::shard::machine::prefetch::PrefetchedCommands;
 use crate::shard::machine::script::Scripts;
 use crate::shard::machine::transaction::{COMMAND_STEPS, apply_one};
-use crate::shard::machine::{PartitionMachine, REPLY_GONE, SLICES_PER_TURN, follow_stamp, parse};
+use crate::shard::machine::{PartitionMachine, REPLY_GONE, SLICES_PER_TURN, costs, follow_stamp, parse};
 use crate::shard::reads::BYTES_PER_STEP;
 use bytes::Bytes;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
@@ -280,6 +280,9 @@ impl Progress {
         }
         let context = ApplyContext { log_time_ms: granted.time_ms, seed: write.seed };
         let reply = &mut ReplyWriter::new(&mut self.reply, body.protocol);
-        apply_one(store, &context, u64::MAX, (command, location), self.steps, reply)
+        let spent_before = store.spent();
+        let mut task = apply_one(store, &context, u64::MAX, (command, location), self.steps, reply);
+        costs::note_if_costly(store, command, store.spent().saturating_sub(spent_before), task.as_mut());
+        task
     }
 }

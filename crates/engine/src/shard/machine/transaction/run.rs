@@ -3,13 +3,14 @@
 use super::super::out_of_memory::GrowthLimit;
 use super::super::script::{Begun, Ended, InTransaction, Keyspace, Suspended, hiding_expired};
 use super::super::undo::{self, Abort, Limit};
-use super::super::{PartitionMachine, SLICES_PER_TURN, next_seed};
+use super::super::{PartitionMachine, SLICES_PER_TURN, costs, next_seed};
 use super::batch_guard::BatchGuard;
 use super::tried_writes::TriedWrites;
 use super::{DISCARDED, apply_one, read_one};
 use crate::shard::machine::legacy;
 use crate::shard::machine::prefetch::PrefetchedCommands;
 use ringfort_lua::{Exceeded, Limits};
+use ringfort_resp::cost::{Cost, Label};
 use ringfort_resp::{Command, ReplyWriter, Rules};
 use ringfort_store::{ApplyContext, KeyLocation, REPLY_BYTES_MAX, ReadContext, Store, Task};
 use ringfort_wire::Sequence;
@@ -63,7 +64,7 @@ pub(super) struct ExecRun {
 /// A command of a transaction that needs more turns.
 enum Unfinished {
     Command(Task),
-    Script(Box<Suspended>),
+    Script(Box<Suspended>, Option<Label>),
 }
 
 impl ExecRun {
@@ -192,7 +193,10 @@ impl ExecRun {
                 self.end_command(store, &answer)?;
                 reply.raw(&answer);
             }
-            Some(Unfinished::Script(script)) => {
+            Some(Unfinished::Script(script, label)) => {
+                if let Some(label) = *label {
+                    store.note_cost(Cost::of_slice(label, self.steps));
+                }
                 let Some((answer, ended)) = script.resume(store) else { return Ok(false) };
                 reply.raw(&answer);
                 self.end_script(ended, reply.buffer(), before)?;
@@ -271,8 +275,13 @@ impl ExecRun {
             let before = reply.len();
             let location = self.prefetched.take(keyspace.store(), from_here);
             self.execute(keyspace, (command, location), reply)?;
-            self.spent +=
-                COMMAND_STEPS + keyspace.store().take_spent() + (reply.len() - before) / REPLY_BYTES_PER_STEP;
+            let (store, spent) = (keyspace.store(), keyspace.store().take_spent());
+            match &mut self.running {
+                None => costs::note_if_costly(store, command, spent, None),
+                Some(Unfinished::Command(task)) => costs::note_if_costly(store, command, spent, Some(task)),
+                Some(Unfinished::Script(_, label)) => *label = costs::note_start(store, command, spent),
+            }
+            self.spent += COMMAND_STEPS + spent + (reply.len() - before) / REPLY_BYTES_PER_STEP;
             self.start_bytes = commands.len() - left.0.len();
         }
         Ok(false)
@@ -297,7 +306,7 @@ impl ExecRun {
             match scripts.begin(keyspace, self.context.seed, units_left, command, reply) {
                 Some(Begun::Ended(ended)) => return self.end_script(ended, reply.buffer(), before),
                 Some(Begun::Suspended(script)) => {
-                    self.running = Some(Unfinished::Script(script));
+                    self.running = Some(Unfinished::Script(script, None));
                     return Ok(());
                 }
                 None => {}

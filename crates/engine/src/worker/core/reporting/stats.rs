@@ -48,3 +48,13 @@ pub(crate) fn record_commit_times(cx: &mut Context, driven: &[u16], now: Now) {
         }
     }
 }
+
+/// Reports which commands of the `driven` groups, and of those with `long` work, have done much work.
+#[inline]
+pub(crate) fn report_costs(cx: &mut Context, driven: &[u16], long: impl Iterator<Item = u16>) {
+    for id in driven.iter().copied().chain(long) {
+        if let Some(costs) = cx.groups.get(id).map(Group::take_costs).filter(|costs| !costs.is_empty()) {
+            cx.ports.report_costs(&costs);
+        }
+    }
+}

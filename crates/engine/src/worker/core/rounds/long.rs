@@ -169,6 +169,12 @@ impl LongWork {
 }
 
 impl Rounds {
+    /// The groups that have long work.
+    #[inline]
+    pub(crate) fn long_groups(&self) -> impl Iterator<Item = u16> {
+        self.long.groups.iter().copied()
+    }
+
     /// Keeps the ages of scripts to the clock. By its ticks alone, a worker with turns of 100 ms would take ten times
     /// `busy-reply-threshold` to answer BUSY.
     pub(crate) fn age_scripts(&self, cx: &mut Context, dropped_ticks: u64) {
