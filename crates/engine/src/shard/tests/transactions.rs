@@ -326,7 +326,7 @@ fn another_try_of_an_attempt_does_not_take_over_the_one_that_is_running() {
 #[test]
 fn a_try_behind_a_long_write_is_soon_answered_delayed() {
     let mut trio = Trio::with_a_hold();
-    trio.groups[0].cx.long.turns = machine::Turns::new(1);
+    trio.groups[0].cx.long.turns = Turns::new(1);
     trio.log(1, 1, &exec(&[], &["INCR f"; 100]));
     trio.send_try(1, 2, 1, &["INCR b"]);
     assert!(trio.answers(2).is_empty());
