@@ -185,9 +185,12 @@ fn a_reply_a_value_or_a_script_that_would_not_fit_is_refused() {
     assert_eq!(client.call(&format!("RPUSH {{k}}list{}", " v".repeat(40))), ":40\r\n");
     let mget = |count| format!("MGET{}", " {k}v".repeat(count));
     eventually("a refusal", START, || {
-        let reply = client.call(&mget(40));
+        let reply = cluster.node_client(0).call(&mget(40));
         contains(reply[..100.min(reply.len())].to_owned(), "-ERR the reply is too large")
     });
+    // A proxy reads it again in pieces, which may have a quarter of the memory.
+    assert!(client.call(&mget(20)).starts_with("*20\r\n"));
+    assert!(client.call(&mget(100)).starts_with("-ERR the reply is too large"));
     assert!(client.call(&mget(10)).starts_with("*10\r\n"));
     assert!(
         client
