@@ -10,6 +10,10 @@ use std::time::Instant;
 const SCRIPT: &str = "for--[[]]i=1,(ARGV[1]+0)do--[[]]end";
 
 /// Sends `culprit` among quick commands. Fails unless it alone is the slowest by far, and no time is counted twice.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the server cannot have counted more time than has passed here"
+)]
 fn find(address: SocketAddr, [before, culprit, after]: [&str; 3]) -> Result<(), String> {
     let mut client = Client::connect(address);
     pipeline(&mut client, "CONFIG RESETSTAT;SLOWLOG RESET");

@@ -385,7 +385,7 @@ fn register_read(register: usize, found: &[Value]) -> Result<Step, &'static str>
 
 /// The values in a reply to GET or MGET.
 fn values_of(reply: &Value) -> &[Value] {
-    reply.elements().unwrap_or_else(|| std::slice::from_ref(reply))
+    if let Value::Array(values) = reply { values } else { std::slice::from_ref(reply) }
 }
 
 fn number(value: &Value) -> Option<u64> {
