@@ -65,7 +65,8 @@ impl World {
             }
             let real = copies.state_at(partition, index);
             // The backup also drops the marks of blocked clients, which changes keys only if writes wait behind one.
-            let digests = match copies.had_marks_by(partition, index) {
+            // It drops the pieces of a very large write too, which are staged before any hold and change no key.
+            let digests = match copies.had_marks_by(partition, index) || real.may_delay_commands() {
                 false => (machine.digest(), real.digest()),
                 true if real.waiting_len() == 0 => (machine.store().digest(), real.store().digest()),
                 true => continue,

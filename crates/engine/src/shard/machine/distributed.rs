@@ -278,7 +278,7 @@ impl PartitionMachine {
 
     /// Whether a command may have to wait, for a transaction or for blocked clients.
     #[inline]
-    pub(in crate::shard) fn may_delay_commands(&self) -> bool {
+    pub fn may_delay_commands(&self) -> bool {
         !self.queues.is_empty() || self.awaited.has_reservations()
     }
 
