@@ -426,21 +426,20 @@ impl Session {
             if !self.replies.is_next(entry.ticket) {
                 return None;
             }
+            let (is_read, is_limited) = (entry.kind.is_read(), self.memory.is_limited());
             batch.reads.end();
-            if entry.kind.is_read() {
-                batch.reads.begin(index, host);
+            let joined = batch.join(&self.replies, &mut self.pending, is_limited, &self.connection, host);
+            if joined.is_some() {
+                return joined;
             }
+            if !is_read {
+                batch.sent += 1;
+                return Some(batch.single(index, &self.pending));
+            }
+            batch.reads.begin(index, host);
         }
-        if batch.continues_run() {
-            let handed = batch.single(index, &self.pending);
-            return Some(batch.send_read(handed));
-        }
-        let is_limited = self.memory.is_limited();
-        let joined = batch.join_writes(&self.replies, &mut self.pending, is_limited, &self.connection, host);
-        joined.or_else(|| {
-            batch.sent += 1;
-            Some(batch.single(index, &self.pending))
-        })
+        let handed = batch.single(index, &self.pending);
+        Some(batch.send_read(handed))
     }
 
     /// Builds the host's command for the entry that [`Batch::single`] has prepared.

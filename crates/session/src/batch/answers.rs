@@ -2,6 +2,7 @@
 
 use super::gap::{LONG_WAIT_US, is_failure};
 use super::{Entry, Freshness, Joined, Kind};
+use crate::session::Pending;
 use crate::session::resends::{PIECE_BYTES_MIN, invites_resend};
 use crate::{Answer, Host, Session, Slots, Ticket};
 use core::ops::Range;
@@ -24,6 +25,7 @@ impl Session {
     #[inline]
     pub fn takes_reply(&mut self, ticket: Ticket, freshness: Freshness, error: Option<&[u8]>) -> bool {
         freshness == Freshness::Quiet && self.batch.reads.is_settled() && error.is_none()
+            || matches!(self.pending.get(&ticket), Some(Pending::Joined(_)))
             || self.batch.judge_reply(ticket, freshness, error, &mut self.replies)
     }
 
@@ -88,9 +90,10 @@ impl Session {
     /// Answers the entries of an EXEC with its error. A read cannot run again, because it could see the writes behind it.
     fn fail_each(&mut self, entries: Range<usize>, answer: &[u8]) {
         let error = discard_cause(answer).map_or_else(|| answer.to_vec(), |cause| [b"-", cause].concat());
+        let has_only_reads = self.batch.entries[entries.start].kind == Kind::Read;
         for i in entries {
             let Entry { ticket, spec, .. } = self.batch.entries[i];
-            self.answer(ticket, if spec.is_write { &error } else { AMONG_UNKNOWN });
+            self.answer(ticket, if spec.is_write || has_only_reads { &error } else { AMONG_UNKNOWN });
         }
     }
 

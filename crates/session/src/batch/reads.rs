@@ -4,11 +4,14 @@
 //! from. Any other reply is true of some later moment. It is kept, and so are the replies directly behind it from the same
 //! slot, which a partition executes in order. The run is *cut* there, and the reads behind the cut are sent again.
 //!
+//! If others keep writing the keys, each run gets a single reply and may wait a commit for it. So after a few cuts the
+//! remaining reads go as one EXEC.
+//!
 //! # Invariants
 //! - No reply behind a cut reaches the client, unless it is a failure, which shows no data.
 //! - Each run gets its first read answered, or counts a tear for it.
 
-use super::{Batch, Entry, Kind, gap};
+use super::{BATCH_BYTES_MAX, Batch, Entry, Kind, gap};
 use crate::replies::ReplyQueue;
 use crate::session::Handed;
 use crate::{Host, PIPELINE_MAX, Slots, Ticket};
@@ -21,6 +24,8 @@ const TEARS_MAX: u8 = 2;
 /// Least number of reads that a run may have. The limit follows what the last run has got answered, so that a hot key does
 /// not make a long pipeline repeat itself again and again.
 const READS_MIN: usize = 8;
+/// The cuts behind changed replies after which a batch sends its reads as an EXEC, if at least [`READS_MIN`] remain.
+const CUTS_MAX: usize = 3;
 /// How the errors begin for which an MGET is read again in pieces.
 const TOO_LARGE: &[u8] = b"ERR the reply is too large";
 
@@ -50,6 +55,8 @@ pub(super) struct SentReads {
     is_atomic: bool,
     /// The number of reads behind a cut whose replies have yet to arrive.
     stale: usize,
+    /// How often a changed reply has cut a run of this batch.
+    cuts: usize,
     /// The replies to the reads whose partitions have not answered in time, by slot.
     pub(super) timeouts: OrderedMap<Slot, Vec<u8>>,
 }
@@ -62,6 +69,7 @@ impl Default for SentReads {
             first: 0,
             is_atomic: false,
             stale: 0,
+            cuts: 0,
             timeouts: OrderedMap::new(),
         }
     }
@@ -96,7 +104,7 @@ impl SentReads {
     /// Forgets the reads of a batch that has ended.
     pub(super) fn clear(&mut self) {
         self.end();
-        self.stale = 0;
+        (self.stale, self.cuts) = (0, 0);
         if !self.timeouts.is_empty() {
             self.timeouts.clear();
         }
@@ -118,6 +126,27 @@ impl Batch {
             self.is_closed = true;
         }
         handed.with_version()
+    }
+
+    /// The number of the next reads that go as one EXEC of at most `entries_max`, because their keys keep changing.
+    pub(super) fn contended_reads(&mut self, entries_max: usize, replies: &ReplyQueue) -> Option<usize> {
+        if self.reads.cuts < CUTS_MAX {
+            return None;
+        }
+        let next = &self.entries[self.sent..];
+        let fits = |entry: &&Entry| {
+            entry.kind == Kind::Read
+                && !entry.is_tried()
+                && entry.unsharded == next[0].unsharded
+                && entry.bytes.end - next[0].bytes.start <= BATCH_BYTES_MAX
+                && !replies.is_answered(entry.ticket)
+        };
+        let count = next.iter().take(entries_max).take_while(fits).count();
+        (count >= READS_MIN).then(|| {
+            // A batch ends with its first run, so a short limit would leave the next one too few reads to join.
+            self.reads.limit = PIPELINE_MAX;
+            count
+        })
     }
 
     #[inline(never)]
@@ -192,6 +221,7 @@ impl Batch {
             |next: &&Entry| next.shares_slot_with(&entries[index]) && !replies.is_answered(next.ticket);
         let cut = index + 1 + entries[index + 1..sent].iter().take_while(follows).count();
         if cut < sent {
+            self.reads.cuts += 1;
             self.cut_run(cut, replies);
         }
     }

@@ -143,8 +143,8 @@ impl Batch {
         }
     }
 
-    /// Joins the next entries into an EXEC; `None` if the first one goes alone.
-    pub(super) fn join_writes(
+    /// Joins the next entries into an EXEC; `None` if the first one goes alone, or starts a run of reads.
+    pub(super) fn join(
         &mut self,
         replies: &ReplyQueue,
         pending: &mut OrderedMap<Ticket, Pending>,
@@ -153,12 +153,23 @@ impl Batch {
         host: &dyn Host,
     ) -> Option<Handed> {
         let (start, has_crossed_slots) = (self.sent, core::mem::take(&mut self.writes.has_crossed_slots));
-        let (entries, limit) = (&self.entries, &self.writes);
-        let first = &entries[start];
-        if !matches!(first.kind, Kind::Write | Kind::Exec(_)) || Some(first.ticket) <= limit.alone_through {
+        if Some(self.entries[start].ticket) <= self.writes.alone_through {
             return None;
         }
-        let (writes, slots) = cheapest_step(self.joinable_writes(replies, is_limited));
+        // While memory is short, only a read that goes alone can wait for room for its reply.
+        let entries_max = if is_limited { 1 } else { self.writes.entries };
+        let (writes, slots) = match self.entries[start].kind {
+            Kind::Write | Kind::Exec(_) => cheapest_step(self.joinable_writes(replies, entries_max)),
+            Kind::Read => {
+                let count = self.contended_reads(entries_max, replies)?;
+                let reads = &self.entries[start..start + count];
+                let is_in_slot = reads.iter().all(|read| read.shares_slot_with(&reads[0]));
+                (reads, if is_in_slot { reads[0].slots } else { Slots::Many })
+            }
+            Kind::ReadOfAll | Kind::Alone => return None,
+        };
+        let (entries, limit) = (&self.entries, &self.writes);
+        let first = &entries[start];
         let end = start + writes.len();
         let is_kept = may_be_split_later(first.spec, first.slots, host);
         if end == start + 1 && !is_kept {
@@ -181,11 +192,9 @@ impl Batch {
     }
 
     /// The next entries that one EXEC can hold.
-    fn joinable_writes(&self, replies: &ReplyQueue, is_limited: bool) -> &[Entry] {
+    fn joinable_writes(&self, replies: &ReplyQueue, entries_max: usize) -> &[Entry] {
         let entries = &self.entries[self.sent..];
         let first = &entries[0];
-        // While memory is short, only a read that goes alone can wait for room for its reply.
-        let entries_max = if is_limited { 1 } else { self.writes.entries };
         let (mut end, mut commands) = (1, first.kind.commands());
         for (i, entry) in entries.iter().enumerate().take(entries_max).skip(1) {
             commands += entry.kind.commands();

@@ -7,7 +7,7 @@ use super::decisions::{put_body, take_body};
 use super::queues::{Due, FIRST_HOLD};
 use super::run::Grants;
 use super::{GROWTH_BYTES_MAX, LongClaim, OpId, Sender};
-use crate::shard::machine::out_of_memory::{EXEC_OUT_OF_MEMORY, name_node};
+use crate::shard::machine::out_of_memory::EXEC_OUT_OF_MEMORY;
 use crate::shard::machine::{OpContext, Outcome, PartitionMachine, Runner};
 use bytes::Bytes;
 use ringfort_ordered::OrderedMap;
@@ -109,7 +109,6 @@ impl PartitionMachine {
             StepAnswer::Lost.encode(reply);
         } else if !self.has_room_for_hold() && (growth != 0 || bytes > lent) {
             ReplyWriter::new(reply, Protocol::Resp2).error(EXEC_OUT_OF_MEMORY);
-            name_node(reply, &self.full_node);
         } else if bytes > STAGED_BYTES_MAX {
             ReplyWriter::new(reply, Protocol::Resp2).error(TOO_MANY_PIECES);
         } else {

@@ -60,18 +60,35 @@ fn a_torn_read_is_kept_without_atomic_multikey() {
     assert_eq!(client.output(), "*2 :1 :2");
 }
 
-#[test]
-fn a_hot_key_does_not_make_a_long_pipeline_repeat_itself() {
-    let client = &mut Client::new().warmed_up();
-    let reads = 1000;
-    client.send(&vec!["GET a;GET b"; reads / 2].join(";"));
-    let mut answered = 0;
-    while answered < client.taken.len() {
-        client.answer_as(answered, Changed, ONE);
+/// Sends 100 reads, and answers each as changed until the host gets an EXEC. Returns the number of its reads.
+fn read_changing_keys(client: &mut Client) -> usize {
+    let mut answered = client.taken.len();
+    let mut next = client.send(&["GET a;GET b"; 50].join(";"));
+    while !next.starts_with('[') {
+        next = client.answer_as(answered, Changed, ONE);
         answered += 1;
     }
-    assert_eq!(client.output().matches(":1").count(), reads);
-    assert!(answered <= 10 * reads, "{answered} requests");
+    assert!(next.ends_with("]+"), "{next}");
+    next.matches("get").count()
+}
+
+#[test]
+fn reads_of_keys_that_keep_changing_become_one_transaction() {
+    let client = &mut Client::new().warmed_up();
+    for _ in 0..2 {
+        assert_eq!(read_changing_keys(client), 97);
+        assert_eq!(client.answer_last(&ones(97)), "");
+        assert_eq!(client.output().matches(":1").count(), 100);
+    }
+    assert!(client.taken.len() <= 2 * (100 + 8 + 8 + 1), "{} requests", client.taken.len());
+}
+
+#[test]
+fn reads_go_as_a_run_again_if_their_transaction_finds_a_silent_partition() {
+    let client = &mut Client::new().warmed_up();
+    read_changing_keys(client);
+    assert_eq!(client.answer_last(&failed(Failure::NotExecuted)).matches("; get").count(), 96);
+    assert_eq!(client.output(), ":1 :1 :1");
 }
 
 #[test]
@@ -109,5 +126,5 @@ fn a_very_large_read_joins_no_run() {
         client.session.resume();
         client.take()
     });
-    assert_eq!(later_turns.find(|taken| !taken.is_empty()).unwrap(), "exists k k k k");
+    assert_eq!(later_turns.find(|taken| !taken.is_empty()).unwrap(), "exists k k k k+");
 }
