@@ -49,7 +49,7 @@ const FIRST_STREAM: u64 = 1 << 48;
 pub struct Order {
     /// Pipelines with several writes, of which every command succeeded.
     pub pipelines: u64,
-    /// Those of them that had only popular keys.
+    /// Pipelines with several writes and only popular keys, of which every command succeeded.
     pub popular_pipelines: u64,
     /// MSETs, DELs, MGETs and EXISTS over several slots that succeeded outside MULTI.
     pub multikey_commands: u64,

@@ -1,8 +1,8 @@
 //! The steps of a very large write (`docs/internals/long-commands.md#pieces`).
 //!
-//! Its pieces are *staged* in their partitions, a few at a time, before the attempt takes any hold. Each partition then tries only
-//! its first piece, which meets all that refuses a whole command, such as a key of another type. `Commit` and `Run` carry no
-//! writes, and the replies come with the answers to `Run`.
+//! A write that does not fit in one log entry is cut into pieces. They are *staged* in their partitions, a few at a time, before
+//! the attempt takes any hold. Each partition then tries only its first piece, which is enough to find what refuses the whole
+//! command, such as a key of another type. `Commit` and `Run` carry no writes, and the replies come with the answers to `Run`.
 
 use super::{Attempt, End, MALFORMED, Phase, State};
 use crate::route::{self, Route};
