@@ -106,6 +106,26 @@ impl Transactions {
         self.waiting.get(&id).copied()
     }
 
+    /// Lets the copy of a write or hold that already waits for a slot get its reply. Returns whether `write` is such a copy.
+    ///
+    /// After `Busy` a proxy resends its whole lane. If these copies were queued, they could fill the queue again each time,
+    /// and keep out for ever the write that was turned away.
+    #[inline]
+    pub(super) fn takes_copy(
+        &mut self,
+        cx: &Context,
+        write: &Submission<'_>,
+        ports: &mut impl Ports,
+    ) -> bool {
+        if self.waiting.is_empty() || write.session == 0 {
+            return false;
+        }
+        let id = cx.partition().and_then(|machine| machine.waiting_write(write.session, write.seq));
+        let Some(origin) = id.and_then(|id| self.waiting.get_mut(&id)) else { return false };
+        ports.reply(std::mem::replace(origin, write.origin), Status::Retry);
+        true
+    }
+
     /// Holds a step back if it is a `Commit`, and a backup has paused those. Returns whether it did.
     pub(super) fn delays(&mut self, step: &Submission<'_>) -> bool {
         self.pause.as_mut().is_some_and(|pause| pause.keep(step))

@@ -101,6 +101,9 @@ impl Group {
         if ends_hold && self.transactions.delays(&s) {
             return;
         }
+        if kind == OpKind::Command && self.transactions.takes_copy(&self.cx, &s, ports) {
+            return;
+        }
         if let Some(busy) =
             self.scripts.busy_error(&self.cx).filter(|_| kind == OpKind::Command && !ends_hold)
         {

@@ -258,6 +258,23 @@ fn a_step_that_ends_a_hold_passes_a_full_queue() {
 }
 
 #[test]
+fn the_copy_of_a_waiting_write_keeps_no_later_write_out() {
+    let mut trio = Trio::with_a_hold();
+    trio.groups[0].write(OpKind::OpenSession, Trio::submission(STEP, &[]), &mut trio.ports[0]);
+    trio.settle();
+    let session = trio.groups[0].raft().last_index() << 16;
+    let (waiting, later) = (command(&format!("SET b {}", "x".repeat(200))), command("SET f 1"));
+    let write = |id, seq, body| Submission { session, seq, ..Trio::submission(id, body) };
+    trio.log_submission(1, write(1, 1, &waiting));
+    (trio.delays_writes, trio.groups[0].cx.limits.queue_bytes) = (true, 100);
+    trio.log_submission(1, write(2, 1, &waiting));
+    trio.log_submission(1, write(3, 2, &later));
+    trio.delays_writes = false;
+    trio.log(1, STEP, &release(1, ALL_HOLDS));
+    assert_eq!([1, 2, 3].map(|id| trio.answers(id)), [["Retry"], ["+OK"], ["+OK"]]);
+}
+
+#[test]
 fn a_step_that_ends_a_hold_keeps_no_oversized_write_out() {
     let mut trio = Trio::with_a_hold();
     (trio.delays_writes, trio.groups[0].cx.limits.queue_bytes) = (true, 100);

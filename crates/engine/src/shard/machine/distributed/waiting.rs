@@ -168,10 +168,15 @@ impl PartitionMachine {
         Outcome::Replied
     }
 
+    /// The write or hold with this seq of a session, if it is waiting.
+    pub(in crate::shard) fn waiting_write(&self, session: u64, seq: u64) -> Option<OpId> {
+        self.queues.waiting_of(session, seq..=seq)
+    }
+
     /// Handles a copy or a skip of a write or hold that is waiting.
     #[cold]
     pub(in crate::shard::machine) fn repeat_waiting(&mut self, op: &Op<'_>, reply: &mut Vec<u8>) -> Outcome {
-        match self.queues.waiting_of(op.session, op.seq..=op.seq) {
+        match self.waiting_write(op.session, op.seq) {
             Some(id) if op.kind == OpKind::Command => return Outcome::Waiting(id),
             Some(id) => self.queues.dismiss(id, Dismissal::Skipped),
             None => {}
