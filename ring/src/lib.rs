@@ -11,6 +11,7 @@ pub mod ring;
 pub mod room;
 pub mod slot;
 mod tags;
+mod workers;
 pub mod zones;
 
 pub use placement::{NodeSpec, PlaceError, Placement, ReplicaSet, minimum_moves, place, place_by_shares};

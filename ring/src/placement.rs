@@ -12,7 +12,8 @@
 //!    change of the zones or their shares, or if a node's share is nearly P, so that it must join partitions that have
 //!    no room for another replica.
 //! 6. The replicas that are left after rounding all shares down go to the nodes with the largest remainders.
-//! 7. Partitions get the nodes that come first clockwise on the ring.
+//! 7. A node's partitions are spread over its workers, as far as exchanges between two partitions achieve that.
+//! 8. Partitions get the nodes that come first clockwise on the ring.
 //!
 //! Leaders are chosen afterwards. Every node leads the floor or the ceiling of its weighted share of the P partitions,
 //! and subject to that, the fewest leaders change. If rule 3 capped a share, an exact split of leaders may be
@@ -26,6 +27,7 @@
 
 use crate::flow::{Candidate, Problem, Share};
 use crate::ring::WEIGHT_MAX;
+use crate::workers::solve_and_spread;
 use crate::zones::zone_replicas_max;
 use crate::{HashRing, NodeId, PartitionCount};
 
@@ -189,8 +191,8 @@ impl<'a> Input<'a> {
 
     fn place(&self) -> Placement {
         let ranks = self.ranks();
-        let assigned = self.replicas(&ranks).solve();
-        let leaders = self.leaders(&ranks, &assigned).solve();
+        let assigned = solve_and_spread(&self.replicas(&ranks));
+        let leaders = solve_and_spread(&self.leaders(&ranks, &assigned));
         let id = |node: &usize| self.nodes[*node].id.clone();
         let partition = |(assigned, leader): (&Vec<usize>, &Vec<usize>)| ReplicaSet {
             replicas: assigned.iter().map(id).collect(),
