@@ -20,6 +20,7 @@ mod misses;
 mod questions;
 mod replies;
 mod scans;
+mod set_reads;
 mod split;
 mod transactions;
 mod turn;

@@ -202,7 +202,7 @@ impl Forwarder {
     fn take_reply(&mut self, link: LinkId, reply: &Reply<'_>, hub: &mut Hub) {
         let (partition, outcome) = self.upstream.handle_reply(link, reply);
         let origins = match outcome {
-            Outcome::Nothing => return,
+            Outcome::Nothing | Outcome::NeedsLog(_) => return,
             Outcome::Deliver(origin) | Outcome::CrossesSlots(origin, _) => vec![origin],
             Outcome::DeliverAll(origins) | Outcome::Lost(origins) => origins,
         };

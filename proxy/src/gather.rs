@@ -25,6 +25,8 @@ pub enum Join {
     Elements(Vec<(u32, u32)>),
     /// The elements of all arrays, part after part (KEYS).
     Concat,
+    /// An array of the replies.
+    Each,
     /// The first bulk string to arrive, even if other parts fail; else nil (the body of a script).
     Found,
     /// Each part replies with its key count and a random key, and one of those keys is chosen (RANDOMKEY).
@@ -190,6 +192,11 @@ impl Gather {
             Join::Elements(order) => elements(order, replies(), writer),
             Join::Found => {
                 writer.raw(b"$-1\r\n");
+                Some(())
+            }
+            Join::Each => {
+                writer.array(self.replies.len());
+                replies().for_each(|reply| writer.raw(reply));
                 Some(())
             }
             Join::Concat => concat(replies(), writer),

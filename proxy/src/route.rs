@@ -1,5 +1,9 @@
 //! Decides which partitions a command goes to, and encodes the part that each one gets.
 
+mod atomic;
+
+pub(crate) use atomic::only_partition;
+
 use crate::gather::Join;
 use ringfort_resp::{Command, Protocol, Scope, parse_i64};
 use ringfort_ring::{PartitionCount, PartitionId};

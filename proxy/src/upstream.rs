@@ -67,7 +67,8 @@ pub struct WantedLink {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
     /// A command that was not split. Its encoding does not always show the `slots` by which it was routed.
-    Whole { client: u64, ticket: Ticket, slots: Slots },
+    /// If it `is_atomic`, it has several slots of one partition, and no split may divide it.
+    Whole { client: u64, ticket: Ticket, slots: Slots, is_atomic: bool },
     /// One part of a split command, whose replies are joined by `gather`.
     Part { gather: u64, part: u32 },
     /// A step of a distributed transaction.
@@ -85,8 +86,10 @@ pub(crate) enum Outcome {
     Nothing,
     /// The reply's payload answers this command.
     Deliver(Origin),
-    /// This command, with this encoding, is or contains a script that needs more than its slot. It has changed nothing.
+    /// This command, with this encoding, is or contains a script that needs a distributed transaction. It has changed nothing.
     CrossesSlots(Origin, Vec<u8>),
+    /// This command could not be executed as a read, and is now a write in its lane.
+    NeedsLog(Origin),
     /// The reply's error answers all of these writes, none of which was executed.
     DeliverAll(Vec<Origin>),
     /// The lane's session is lost, and the outcome of these writes is unknown.

@@ -76,10 +76,10 @@ impl HashRing {
     }
 }
 
-/// Returns the distance between partitions on the circle, 2^64 / P. It is exact because P is a power of two of at least
-/// 16.
+/// Returns the distance between partitions on the circle, 2^64 / P. It is exact because P is a power of two, and a whole
+/// circle is 0.
 fn arc(partitions: PartitionCount) -> u64 {
-    1 << (u64::BITS - partitions.get().trailing_zeros())
+    1u64.unbounded_shl(u64::BITS - partitions.get().trailing_zeros())
 }
 
 fn token(node: &NodeSpec, k: u32) -> u64 {

@@ -14,14 +14,14 @@ pub struct Slot(pub u16);
 #[serde(transparent)]
 pub struct PartitionId(pub u16);
 
-/// P, the number of partitions: a power of two from 16 to 1024.
+/// P, the number of partitions: 1, or a power of two from 16 to 1024.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(try_from = "u16", into = "u16")]
 pub struct PartitionCount(u16);
 
-/// A number of partitions that is not a power of two from 16 to 1024.
+/// A number of partitions that is neither 1 nor a power of two from 16 to 1024.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("{0} partitions are not possible: the number is a power of two from 16 to 1024")]
+#[error("{0} partitions are not possible: the number is 1, or a power of two from 16 to 1024")]
 pub struct PartitionCountError(pub u16);
 
 impl TryFrom<u16> for PartitionCount {
@@ -39,14 +39,16 @@ impl From<PartitionCount> for u16 {
 }
 
 impl PartitionCount {
-    /// The fewest partitions.
-    pub const MIN: Self = Self(16);
+    /// A single partition, which needs feature level 11.
+    pub const ONE: Self = Self(1);
+    /// The fewest partitions of a cluster that has several.
+    pub const FEW: Self = Self(16);
     /// The most partitions.
     pub const MAX: Self = Self(1024);
 
-    /// Validates `count`. Returns `None` unless it is a power of two from 16 to 1024.
+    /// Validates `count`. Returns `None` unless it is 1, or a power of two from 16 to 1024.
     pub const fn new(count: u16) -> Option<Self> {
-        if count.is_power_of_two() && count >= Self::MIN.0 && count <= Self::MAX.0 {
+        if count == 1 || count.is_power_of_two() && count >= Self::FEW.0 && count <= Self::MAX.0 {
             Some(Self(count))
         } else {
             None
@@ -345,7 +347,7 @@ mod tests {
 
     #[test]
     fn refuses_partition_counts_that_are_no_power_of_two_in_range() {
-        for count in [0, 1, 8, 15, 17, 48, 1000, 2048, u16::MAX] {
+        for count in [0, 2, 8, 15, 17, 48, 1000, 2048, u16::MAX] {
             assert_eq!(PartitionCount::new(count), None, "{count}");
             assert_eq!(PartitionCount::try_from(count), Err(PartitionCountError(count)));
         }

@@ -4,7 +4,7 @@ use ringfort_ring::room::{Rooms, Sizes, capacity};
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount, Placement, minimum_moves, place, plan};
 use ringfort_testing::{Rng, repetitions};
 
-const PARTITIONS: PartitionCount = PartitionCount::MIN;
+const PARTITIONS: PartitionCount = PartitionCount::FEW;
 
 fn node(number: usize, weight: u32, zone: usize) -> NodeSpec {
     NodeSpec { id: NodeId(format!("n{number}")), weight, zone: format!("z{zone}") }

@@ -7,6 +7,7 @@ use ringfort_session::protected_mode;
 use ringfort_toolkit::access::config_path::ConfigPath;
 use ringfort_toolkit::access::find::{in_parallel, resolve};
 use ringfort_toolkit::process;
+use ringfort_toolkit::terminal::output::counted;
 use ringfort_toolkit::terminal::output::out;
 
 /// Check a config file without starting anything.
@@ -117,12 +118,11 @@ fn is_of_this_machine(address: &str) -> bool {
 }
 
 fn summary(config: &Config) -> String {
-    let nodes = config.nodes.len();
     format!(
-        "cluster \"{}\", {nodes} {}, {} partitions, replicas {}",
+        "cluster \"{}\", {}, {}, replicas {}",
         config.cluster.name,
-        if nodes == 1 { "node" } else { "nodes" },
-        config.first_partitions(1).get(),
+        counted(config.nodes.len() as u64, "node", "nodes"),
+        counted(config.first_partitions(1).get().into(), "partition", "partitions"),
         config.cluster.replicas,
     )
 }
@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn summarizes_a_file() {
         let local = Config::parse(ringfort_cluster::config::LOCAL_TOML, "local.toml").unwrap();
-        assert_eq!(summary(&local), "cluster \"demo\", 3 nodes, 16 partitions, replicas 3");
+        assert_eq!(summary(&local), "cluster \"demo\", 3 nodes, 1 partition, replicas 3");
     }
 
     #[test]

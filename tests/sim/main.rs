@@ -548,6 +548,25 @@ fn splits() {
     run_until_seen(seeds, 24, &events);
 }
 
+/// Runs only seeds that form with one partition. Half of them split it.
+#[test]
+fn one_partition() {
+    use options::{CRASH_SEEDS, FEED_BIT, LIVENESS_SEEDS, MEMORY_SEEDS, MOVING_SEEDS, ONE_BIT, SPLIT_BIT};
+    let modes = [0, 0, FEED_BIT, CRASH_SEEDS, 0, MEMORY_SEEDS, MOVING_SEEDS, 0, LIVENESS_SEEDS];
+    let seeds = (variable("FIRST").unwrap_or(0)..).filter_map(|n| {
+        let first = ONE_BIT + (n + 1) % 2 * SPLIT_BIT + modes[n as usize % modes.len()] + 19 * n;
+        // The workloads with several slots come first, and most often.
+        let is_in = [distributed::is_in, pipelines::is_in, |_| true][n as usize % 5 % 3];
+        (first..).find(|seed| is_in(*seed))
+    });
+    let events: [Event; 3] = [
+        ("a split", |report| report.splits.decided),
+        ("a late proxy with an unanswered write", |report| report.splits.late_writes),
+        ("a write that waited for a slot", |report| report.distributed.waiting_writes),
+    ];
+    run_until_seen(seeds, 12, &events);
+}
+
 /// A cluster grows under load, in a long run to 100 nodes and 1,024 partitions; see `world/growth.rs`.
 #[test]
 fn growth() {

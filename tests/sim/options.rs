@@ -12,7 +12,7 @@ use ringfort_wire::settings::{ATOMIC_MULTIKEY, PIPELINE_ORDER};
 
 /// One second of virtual time.
 pub(crate) const SECOND: u64 = 1_000_000;
-/// Number of partitions with which a cluster forms: the fewest that the product allows.
+/// Number of partitions with which a cluster forms, unless its seed has [`ONE_BIT`].
 pub(crate) const PARTITIONS: u16 = 16;
 
 /// First seed of the range that runs with a memory limit. Other seeds have none.
@@ -48,6 +48,8 @@ pub(crate) const RAISE_BIT: u64 = 1 << 17;
 pub(crate) const SLOW_NODES_BIT: u64 = 1 << 23;
 /// The bit by which a seed of the first range is a cache whose lost partitions restart empty.
 pub(crate) const LOST_BIT: u64 = 1 << 22;
+/// The bit by which a seed of any range but that of upgrades forms with one partition.
+pub(crate) const ONE_BIT: u64 = 1 << 21;
 /// The bit by which a seed of the first range has folders that are put back or foreign.
 pub(crate) const FOLDERS_BIT: u64 = 1 << 19;
 
@@ -310,6 +312,11 @@ impl Options {
             proxy_limits: ProxyLimits::default(),
             ..self
         }
+    }
+
+    /// The number of partitions with which the cluster forms.
+    pub(crate) fn first_partitions(&self) -> u16 {
+        if self.seed & ONE_BIT != 0 && !self.is_upgrading { 1 } else { PARTITIONS }
     }
 
     /// Whether an operator splits the partitions during the run.
@@ -675,7 +682,8 @@ impl Options {
     pub(crate) fn toml(&self) -> String {
         let durability = if self.fsync { "fsync" } else { "buffered" };
         let mut toml = format!(
-            "[cluster]\nname = \"sim\"\npartitions = {PARTITIONS}\nreplicas = {}\ndurability = \"{durability}\"\n",
+            "[cluster]\nname = \"sim\"\npartitions = {}\nreplicas = {}\ndurability = \"{durability}\"\n",
+            self.first_partitions(),
             self.replicas
         );
         if self.changes_leaders() && !self.is_upgrading

@@ -63,7 +63,7 @@ pub const NEWEST: u16 = 11;
 
 /// The draft number of [`NEWEST`]. Raise it with every change of `apply` or of a format at that level. Set it to 0 to declare
 /// the level final; nothing else has to change.
-pub const DRAFT: u8 = 4;
+pub const DRAFT: u8 = 5;
 
 /// The newest level that will not change any more.
 pub const NEWEST_FINAL: u16 = if DRAFT == 0 { NEWEST } else { NEWEST - 1 };
@@ -79,6 +79,9 @@ pub const PEER_SECRETS: u16 = 11;
 
 /// From this level on, proxies let batches share their holds.
 pub const SHARED_HOLDS: u16 = 11;
+
+/// From this level on, what stays within a partition is one operation, and a cluster may have a single partition.
+pub const ONE_PARTITION: u16 = 11;
 
 /// From this level on, nodes report late replies, and leave out of an answer what the proxy has from an earlier attempt.
 pub const KNOWN_BLOCKS: u16 = 11;

@@ -252,4 +252,6 @@ rules! {
     11 => rounds_correctly,
     /// Batches can share their holds, and run in the order of their home's log.
     11 => shares_holds,
+    /// A script may use the slots of all its KEYS, and any slot of an only partition.
+    11 => spans_slots,
 }

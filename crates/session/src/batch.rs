@@ -14,6 +14,7 @@ mod answers;
 pub(crate) mod gap;
 mod reads;
 mod unchanged;
+mod units;
 mod writes;
 
 pub use gap::PARTITION_LOST;
@@ -29,6 +30,7 @@ use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, CommandSpec, Scope};
 use ringfort_ring::unsharded_slot;
 use ringfort_wire::transaction::put_command;
+use units::Units;
 use writes::has_few_writes_ahead;
 
 /// Bytes of commands at which a batch ends. A session reads that much ahead while it waits for one.
@@ -86,11 +88,6 @@ impl Entry {
     /// The command's encoding in [`Batch::bytes`], without the length in front of it.
     fn encoded<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
         &bytes[self.bytes.start + size_of::<u32>()..self.bytes.end]
-    }
-
-    /// Whether two commands wait in the same queue of one partition.
-    fn shares_slot_with(&self, other: &Self) -> bool {
-        matches!(self.slots, Slots::One(_)) && self.slots == other.slots && self.unsharded == other.unsharded
     }
 }
 
@@ -228,6 +225,22 @@ impl Session {
         self.connection.is_batched() || self.batch.is_needed && self.replies.unanswered() != 0
     }
 
+    /// Whether the connection's scripts have lately changed nothing, so that the host should try the next one as a read.
+    #[inline]
+    pub fn tries_scripts(&self) -> bool {
+        self.batch.credit.allows_scripts()
+    }
+
+    /// Records that a command which the host has sent as a read has needed the log.
+    pub fn note_needed_log(&mut self) {
+        self.batch.credit.count_missed_script();
+    }
+
+    /// Records that the partitions have split, and may no longer execute in order the reads that are on their way.
+    pub fn note_split(&mut self) {
+        self.batch.reads.units = Units::default();
+    }
+
     /// Whether more replies of the present pipeline will follow without further input, so that sending the output can wait.
     #[inline]
     pub fn continues_pipeline(&self) -> bool {
@@ -315,8 +328,9 @@ impl Session {
                 Kind::Alone => true,
                 Kind::Write if writes::may_be_split_later(spec, slots, host) => false,
                 Kind::Write | Kind::Exec(_) => {
-                    let has_few_ahead =
-                        |slot| has_few_writes_ahead(slot, self.input.undecoded(), &self.connection);
+                    let has_few_ahead = |slot| {
+                        has_few_writes_ahead(slot, self.input.undecoded(), Units::of(host), &self.connection)
+                    };
                     is_last || matches!(slots, Slots::One(slot) if has_few_ahead(slot))
                 }
             };

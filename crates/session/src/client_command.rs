@@ -230,6 +230,15 @@ impl ClientCommand<'_> {
         self.args.is_monitored
     }
 
+    /// The command as a read, if it is a script that its partition can try as one. The partition then answers
+    /// [`NEEDS_LOG`](ringfort_wire::request::NEEDS_LOG) if the script would change anything.
+    #[inline]
+    pub fn tried_script(&self) -> Option<Self> {
+        let Args { may_cross_slots, is_monitored, wants_report, .. } = self.args;
+        (may_cross_slots && !is_monitored && !wants_report)
+            .then(|| Self { spec: self.spec.command.spec(), ..*self })
+    }
+
     /// Whether the command is a write that its leader alone may [acknowledge](crate::acknowledge).
     #[inline]
     pub fn is_acceptable(&self) -> bool {

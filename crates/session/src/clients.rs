@@ -29,7 +29,7 @@ use crate::advertised::Advertised;
 use crate::cluster_queries::ClusterQueries;
 use crate::counters::Baselines;
 use crate::events::{Episode, journal};
-use crate::script_cache::{ScriptCache, ScriptUse};
+use crate::script_cache::ScriptCache;
 use crate::standalone::Standalone;
 use crate::stats::{Snapshot, Stats};
 use crate::transaction_stats::TransactionCounts;
@@ -604,13 +604,6 @@ impl Clients {
     /// How often this process has learned that scripts were flushed or evicted.
     pub fn script_flushes(&self) -> u64 {
         self.script_flushes.load(Relaxed)
-    }
-
-    /// Reports to every worker's script cache that a script has crossed slots.
-    pub(crate) fn remember_cross_slot(&self, script: ScriptUse) {
-        for worker in self.workers.iter() {
-            worker.scripts.lock().pipelining.record_cross_slot(script);
-        }
     }
 
     /// Reports to every worker's script cache that a script of this size was loaded.

@@ -15,20 +15,19 @@ pub use queued::{OwnedCommand, QueuedCommands};
 
 use crate::clients::hot_keys::Sample;
 use crate::commands::pubsub;
-use crate::commands::script::{Request, crossing};
+use crate::commands::script::{self, Request};
 use crate::dispatch::{Dispatch, cross_slot, slots_of};
 use crate::replies::recent_args;
 use crate::session::charges::Answered;
 use crate::session::hub_ops::QueuedHubOp;
 use crate::session::{Due, Pending};
 use crate::stats::Times;
-use crate::{Answer, Args, ClientCommand, Host, Session, Slots, Ticket, connection};
+use crate::{Answer, Args, ClientCommand, Host, Mode, Session, Slots, Ticket, connection};
 use ringfort_resp::{
     Command, CommandDecoder, CommandSpec, DISCARDED, ErrorClass, Limits, ReplyWriter, Scope, reply,
 };
 use ringfort_wire::carried::reports::Publishes;
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::script::CROSSES_SLOTS;
 use transaction::{Step, Transaction};
 
 const OK: &[u8] = b"+OK\r\n";
@@ -108,7 +107,7 @@ impl Session {
         let is_monitored = line.is_some() && spec.command.is_script();
         let wants_report = spec.command.is_script()
             && self.connection.tracks_script(Ticket(self.replies.last_ticket().0.wrapping_add(1)));
-        let args = Args { is_monitored, wants_report, ..crossing::mark(spec, args, host) };
+        let args = Args { is_monitored, wants_report, ..script::mark(spec, args, host) };
         let args = self.flush.attach(spec, args);
         multi.calls_functions |= spec.command.is_function_call();
         let is_about_replies =
@@ -240,7 +239,7 @@ impl Session {
                 }
                 // No command may overtake a distributed transaction, which is not sent as one request. A script may turn out
                 // to need one.
-                if multi.slots() == Slots::Many || multi.may_cross_slots {
+                if multi.slots() == Slots::Many || self.mode == Mode::Proxy && multi.has_scripts() {
                     self.batch.require();
                 }
                 if multi.is_mixed && multi.spec().is_write {
@@ -278,11 +277,6 @@ impl Session {
 
     /// Handles the partition's reply to EXEC.
     pub(crate) fn answer_exec(&mut self, ticket: Ticket, mut multi: Box<Transaction>, answer: Answer<'_>) {
-        if matches!(answer, Answer::Copied(CROSSES_SLOTS)) && multi.slots() != Slots::Many {
-            multi.distribute();
-            self.pending.insert(ticket, Pending::Exec(multi));
-            return self.schedule_cross_slot(ticket);
-        }
         self.executing_bytes -= multi.held_bytes;
         let without_lists = multi
             .has_monitored_scripts

@@ -5,14 +5,6 @@
 //! many scripts are loaded, the cache is cleared from time to time. The next EVALSHA then asks its partition again, and
 //! reloads a script that is getting old. That only spares clients a NOSCRIPT; nothing depends on it.
 
-mod pipelining;
-mod publishing;
-mod reach;
-
-pub(crate) use pipelining::{Record, ScriptUse};
-pub use reach::Reach;
-
-use pipelining::Pipelining;
 use ringfort_lua::Flags;
 use ringfort_ordered::OrderedMap;
 use ringfort_ring::Slot;
@@ -30,6 +22,9 @@ const LOAD_COST_BYTES: usize = 256;
 const CROWDED_BYTES: u64 = 4 << 20;
 const CROWDED_US: u64 = 1_000_000;
 
+/// In the last integer of a `ScriptCount` reply, the bits that count the partitions in which the script may call commands.
+const CALL_BITS: u32 = 15;
+
 /// The properties of a script's text that decide how it is sent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Traits {
@@ -38,8 +33,8 @@ pub struct Traits {
     /// Whether the script may call commands. If it has no KEYS, the session then waits for it, because it may be
     /// redirected to another partition.
     pub(crate) may_call: bool,
-    /// Empty unless it was [added](Self::with_reach), because finding it takes a pass over the text.
-    pub(crate) reach: Reach,
+    /// Whether the text names PUBLISH.
+    pub(crate) may_publish: bool,
 }
 
 impl Traits {
@@ -48,7 +43,8 @@ impl Traits {
 
     /// Derives the traits from a script's text.
     pub fn of(body: &[u8]) -> Self {
-        Self { may_call: body.windows(4).any(|word| word == b"call"), ..Self::of_shebang(body) }
+        let may_call = body.windows(4).any(|word| word == b"call");
+        Self { may_call, may_publish: names_publish(body), ..Self::of_shebang(body) }
     }
 
     /// Derives the traits from the shebang line alone. An invalid one is left for the partition to refuse.
@@ -61,26 +57,14 @@ impl Traits {
             is_read_only: flags.has(Flags::NO_WRITES),
             is_no_cluster: flags.has(Flags::NO_CLUSTER),
             may_call: true,
-            reach: Reach::default(),
+            may_publish: false,
         }
     }
 
-    /// Adds what the text suggests about the slots that the script needs.
-    #[must_use]
-    pub fn with_reach(self, reach: Reach) -> Self {
-        Self { reach, ..self }
-    }
-
     /// Returns the reply to `ScriptCount` of a partition that has the script.
-    pub fn integers(self, is_loaded: bool) -> [i64; Self::COUNTS] {
-        let mut integers = self.counts(is_loaded).map(i64::from);
-        integers[Self::COUNTS - 1] |= self.reach.count();
-        integers
-    }
-
-    /// Like [`Traits::integers`], without the reach.
-    pub fn counts(self, is_loaded: bool) -> [bool; Self::COUNTS] {
-        [true, is_loaded, self.is_read_only, self.is_no_cluster, self.may_call]
+    pub fn counts(self, is_loaded: bool) -> [i64; Self::COUNTS] {
+        let calls = i64::from(self.may_call) | i64::from(self.may_publish) << CALL_BITS;
+        [1, is_loaded.into(), self.is_read_only.into(), self.is_no_cluster.into(), calls]
     }
 
     /// Parses the summed `ScriptCount` replies for one script into its traits, and whether every partition asked has it
@@ -92,11 +76,16 @@ impl Traits {
                 is_read_only: read_only != 0,
                 is_no_cluster: no_cluster != 0,
                 may_call: calls != 0,
-                reach: Reach::from_count(calls),
+                may_publish: calls >> CALL_BITS & ((1 << CALL_BITS) - 1) != 0,
             },
             loaded == asked,
         ))
     }
+}
+
+/// Whether a script, a library or an argument has the word PUBLISH, in any case.
+pub(crate) fn names_publish(text: &[u8]) -> bool {
+    text.windows("publish".len()).any(|word| word.eq_ignore_ascii_case(b"publish"))
 }
 
 /// A cache key: the hash of a script's SHA combined with where the script is stored.
@@ -128,9 +117,6 @@ pub(crate) struct ScriptCache {
     check_at_us: u64,
     /// Bytes of scripts that the process has loaded since the cache was cleared.
     loaded_bytes: usize,
-    /// Never cleared with the entries.
-    pub(crate) pipelining: Pipelining,
-    pub(crate) publishing: publishing::Publishing,
 }
 
 impl ScriptCache {

@@ -206,7 +206,6 @@ pub struct Session {
     pipeline: resends::Pipeline,
     pub(crate) batch: Batch,
     /// Nothing is decoded while this has a command.
-    pub(crate) cross_slot: script::crossing::CrossSlotScripts,
     pub(crate) publishers: Publishers,
     pub(crate) multi: Multi,
     /// The command whose pieces are being executed. One of them is unanswered, or is the next command in `input`.
@@ -247,7 +246,6 @@ impl Session {
             pipeline_max: PIPELINE_MAX,
             pipeline: Default::default(),
             batch: Batch::default(),
-            cross_slot: Default::default(),
             publishers: Publishers::default(),
             multi: Multi::default(),
             divided: None,
@@ -395,7 +393,6 @@ impl Session {
         self.ending.is_open()
             && self.awaited.ticket().is_none()
             && (!self.batch.is_closed() || self.replies.unanswered() == 0)
-            && self.cross_slot.is_empty()
             && !self.next_command.is_paused()
             && self.executing_bytes < TRANSACTION_BYTES_MAX
             && self.replies.unanswered() < self.pipeline_max

@@ -38,13 +38,17 @@ const IS_NEW: u8 = 0x80;
 /// The event of a document or filter has the number of its command, less this. That puts it behind every [`Event`].
 const MODULE_EVENT_OFFSET: u16 = 256;
 
-/// `Export key`: the key's record, or nil if the key does not exist.
+/// `Export key [bytes_max]`: the key's record, or nil if the key does not exist.
 pub(crate) fn export(
     reader: &mut Reader<'_>,
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
 ) -> Result<(), CommandError> {
-    let [key] = args else { return Err(CommandError::Arity("exec")) };
+    let (key, bytes_max) = match args {
+        [key] => (key, MOVED_BYTES_MAX),
+        [key, [low, high]] => (key, u16::from_le_bytes([*low, *high]).into()),
+        _ => return Err(CommandError::Arity("exec")),
+    };
     let found = reader.get(key)?;
     if !reader.expired.is_empty() {
         return Ok(());
@@ -54,16 +58,16 @@ pub(crate) fn export(
         return Ok(());
     };
     let mut start = Vec::new();
-    record::write_start(found, &mut start, MOVED_BYTES_MAX)?;
+    record::write_start(found, &mut start, bytes_max)?;
     if !found.is_large() {
         reply.bulk(&start);
         return Ok(());
     }
     // The key is looked up a second time, but is only one hit.
     let lookups = reader.store().lookups();
-    let done = reader.walk(&[key], &[key, &start], reply, async |inputs, call| {
+    let done = reader.walk(&[key], &[key, &start], reply, async move |inputs, call| {
         let (key, mut out) = (call.args[0], call.args[1].to_vec());
-        record::write_parts(key, inputs.first(), &mut out, MOVED_BYTES_MAX, &mut call.pace).await?;
+        record::write_parts(key, inputs.first(), &mut out, bytes_max, &mut call.pace).await?;
         call.reply.bulk(&out);
         Ok(())
     });

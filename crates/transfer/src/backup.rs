@@ -41,7 +41,7 @@ const NICE: i32 = 3;
 /// holds every write that was acknowledged before the backup began, and never half a transaction. It appears under its name only when it is complete
 /// and synced. Redis 7.0 and later, Valkey and `ringfort restore` open it.
 ///
-/// The backup goes on if a node fails. It needs up to twice the memory of the largest partition.
+/// The backup goes on if a node fails. With several partitions it needs up to twice the memory of the largest.
 ///
 /// With --data-dir it reads the folder of a stopped node instead, changes nothing there, and says what may be missing.
 /// With --until it goes back in time, as to before a FLUSHALL; `ringfort restore --missing` then adds the lost keys.
@@ -79,10 +79,23 @@ pub fn run(args: Args) -> anyhow::Result<()> {
     let progress = Progress::new(args.progress, if file.is_stdout { Stdout::Data } else { Stdout::Text });
     let written = match args.folder.data_dir.is_empty() {
         false => folder::back_up(&args.folder, file, args.server, &progress)?,
-        true => back_up_cluster(Cluster::find(&args.target)?, args.server, file, &progress)?,
+        true => back_up_running(&args, file, &progress)?,
     };
     written.report(&progress, started_us);
     Ok(())
+}
+
+/// Backs up a running cluster, and starts once more if the node that it was reading has failed.
+fn back_up_running(args: &Args, file: RdbFile, progress: &Progress) -> anyhow::Result<Written> {
+    let can_start_again = file.can_start_again();
+    let back_up = |file| back_up_cluster(Cluster::find(&args.target)?, args.server, file, progress);
+    match back_up(file) {
+        Err(error) if can_start_again && error.is::<read::Interrupted>() => {
+            progress.warn(&format!("starting again, because of {error}"));
+            back_up(RdbFile::create(&args.file)?)
+        }
+        result => result,
+    }
 }
 
 /// Writes the data of the single server that has `map` to `path`.

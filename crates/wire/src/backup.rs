@@ -23,6 +23,9 @@ pub enum Request {
     Probe,
     /// For the leader: hold the commits of transactions over several slots back, and report like `Probe`.
     Pause,
+    /// For the leader of an only partition: have a snapshot of the present state, and report that state like `Probe`. A pin at its
+    /// index waits until the snapshot is complete.
+    Snapshot,
     /// End a pause.
     Resume,
     /// Keep the state at an index readable for 30 s more. The reply is the size of the snapshot in it.
@@ -62,6 +65,7 @@ impl Request {
             (b"COMPACT", []) => Self::Compact,
             (b"PROBE", []) => Self::Probe,
             (b"PAUSE", []) => Self::Pause,
+            (b"SNAPSHOT", []) => Self::Snapshot,
             (b"RESUME", []) => Self::Resume,
             (b"PIN", &[backup, incarnation, index]) => {
                 Self::Pin { backup, incarnation: incarnation.try_into().ok()?, index }
@@ -79,6 +83,7 @@ impl Request {
             Self::Compact => ("COMPACT", String::new()),
             Self::Probe => ("PROBE", String::new()),
             Self::Pause => ("PAUSE", String::new()),
+            Self::Snapshot => ("SNAPSHOT", String::new()),
             Self::Resume => ("RESUME", String::new()),
             Self::Pin { backup, incarnation, index } => ("PIN", format!(" {backup} {incarnation} {index}")),
             Self::Read { backup, offset, bytes } => ("READ", format!(" {backup} {offset} {bytes}")),
@@ -120,7 +125,7 @@ mod tests {
             Request::Pin { backup: u64::MAX, incarnation: 2, index: 3 },
             Request::Read { backup: 1, offset: 2, bytes: 3 },
         );
-        let plain = [Request::Compact, Request::Probe, Request::Pause, Request::Resume];
+        let plain = [Request::Compact, Request::Probe, Request::Pause, Request::Snapshot, Request::Resume];
         for request in plain.into_iter().chain([pin, read, Request::Unpin { backup: 1 }]) {
             assert_eq!(parse(&request.command(PartitionId(9))), Some((PartitionId(9), request)));
         }

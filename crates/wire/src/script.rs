@@ -11,8 +11,8 @@
 //! | `ScriptBudget` | units (8), bytes (8) | OK |
 //! | `ScriptTime` | the last answer of TIME to a script of a [distributed transaction](crate::distributed), in µs (8) | OK |
 //!
-//! "Whether" is 0 or 1 in an array, so that the replies of partitions can be added. The last number of a script has 15 bits for
-//! each of several such answers, which describe the commands in its text.
+//! "Whether" is 0 or 1 in an array, so that the replies of partitions can be added. The last number of a script has two such
+//! answers, of 15 bits each: whether its text names a call, and PUBLISH.
 
 use ringfort_resp::parse_i64;
 use ringfort_ring::{SLOTS, Slot};
@@ -30,7 +30,7 @@ pub const BODY_TOO_LONG: &str = "ERR a script has at most 1 MiB; pass data as ar
 /// The error for an unknown SHA1.
 pub const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
-/// The whole reply to a script that needs more than its slot, or to the EXEC that contains the script. Nothing was changed.
+/// The whole reply to a script that needs more than its partition can give it, or to the EXEC that contains the script. Nothing was changed.
 ///
 /// No reply in RESP begins like this, so a script cannot forge it. To a `Try` the same byte is
 /// [`StepAnswer::Elsewhere`](crate::distributed::StepAnswer::Elsewhere).

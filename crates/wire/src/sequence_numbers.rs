@@ -1,8 +1,8 @@
 //! A *sequence number* gives the messages of a script or a transaction their place among those of one slot
 //! (`docs/internals/message-order.md`).
 //!
-//! A run in one slot gets its sequence number with its reply. A transaction over several slots uses two internal commands while it
-//! holds them:
+//! A run in one partition gets its sequence numbers with its reply. A distributed transaction uses two internal commands while
+//! it holds its slots:
 //!
 //! | command | argument | answer |
 //! | --- | --- | --- |

@@ -8,7 +8,7 @@ use crate::upstream::Origin;
 use ringfort_resp::reply;
 use ringfort_session::clients::{ClientMemory, SMALL_REPLY_BYTES};
 use ringfort_session::slab::Slab;
-use ringfort_session::{Answer, ClientCommand, Freshness, Host as _, ReplyRoom as _, Ticket};
+use ringfort_session::{Answer, ClientCommand, Freshness, Host as _, OwnedCommand, ReplyRoom as _, Ticket};
 
 /// A split command that is waiting for the replies to its parts.
 #[derive(Debug)]
@@ -22,6 +22,8 @@ pub(crate) struct Gathering {
     outer: Option<(u64, u32)>,
     /// Whether the parts of a read that has asked for its version may be true of different moments.
     pub(super) is_torn: bool,
+    /// The command, if the parts are [copies of its keys](super::set_reads).
+    pub(super) of_copies: Option<Box<OwnedCommand>>,
 }
 
 /// What takes the replies to a command's parts.
@@ -33,12 +35,15 @@ enum Parts {
 
 impl Gathering {
     pub(crate) fn new(client: u64, command: &ClientCommand<'_>, join: Join, parts: usize) -> Self {
-        let parts = Parts::Joined(Gather::new(join, command.protocol, parts));
-        Self { client, ticket: command.ticket, parts, counted: 0, outer: None, is_torn: false }
+        Self::of_parts(client, command.ticket, Parts::Joined(Gather::new(join, command.protocol, parts)))
     }
 
     pub(super) fn of_scan(client: u64, ticket: Ticket, scan: Scan) -> Self {
-        Self { client, ticket, parts: Parts::Scan(Box::new(scan)), counted: 0, outer: None, is_torn: false }
+        Self::of_parts(client, ticket, Parts::Scan(Box::new(scan)))
+    }
+
+    fn of_parts(client: u64, ticket: Ticket, parts: Parts) -> Self {
+        Self { client, ticket, parts, counted: 0, outer: None, is_torn: false, of_copies: None }
     }
 
     /// A gathering whose joined reply goes to `origin`; `None` if no client waits for that.
@@ -99,10 +104,14 @@ impl Proxy {
     }
 
     pub(super) fn answer_gathered(&mut self, gather: u64, joined: &[u8]) {
-        let Some(Gathering { client, ticket, outer, is_torn, parts, .. }) = self.remove_gathering(gather)
+        let Some(Gathering { client, ticket, outer, is_torn, parts, of_copies, .. }) =
+            self.remove_gathering(gather)
         else {
             return;
         };
+        if let Some(command) = of_copies {
+            return self.answer_from_copies(client, *command, joined, is_torn);
+        }
         if let Some((gather, part)) = outer {
             self.gatherings.get_mut(gather).into_iter().for_each(|outer| outer.is_torn |= is_torn);
             return self.deliver_part(gather, part as usize, joined);

@@ -162,12 +162,10 @@ impl Proxy {
                 commands.push(RunCommand { fast, keys, is_local: false });
             },
         );
-        let (mut has_reads, mut may_cross_slots) = (false, None);
+        let mut has_reads = false;
         for RunCommand { fast, keys, is_local } in &mut run.commands {
             let slots = &run.slots[keys.clone()];
-            // A script that crosses slots runs later, on any keys, and a local read would overtake it unnoticed.
             *is_local = client.may_read_locally(fast, slots, &self.upstream)
-                && !*may_cross_slots.get_or_insert_with(|| client.session.may_cross_slots())
                 && match (client.session.peek_fast(fast, &run.args), slots) {
                     (read, [_]) => replicas.add_read(&read),
                     (read, _) => replicas.add_keys(&read, slots),

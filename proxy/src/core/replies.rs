@@ -146,7 +146,14 @@ impl Proxy {
                     self.trace_slow(mark, link, PartitionId(p), origin);
                 }
             }
-            Outcome::CrossesSlots(origin, body) => self.answer_cross_slot(origin, &body),
+            Outcome::CrossesSlots(origin, body) => self.distribute(origin, body),
+            Outcome::NeedsLog(origin) => {
+                if let Origin::Whole { client, .. } = origin
+                    && let Some(client) = self.clients.get_mut(client)
+                {
+                    client.session.note_needed_log();
+                }
+            }
             Outcome::DeliverAll(origins) => {
                 origins.into_iter().for_each(|origin| self.deliver(origin, Answer::Copied(bytes)))
             }
@@ -211,17 +218,5 @@ impl Proxy {
             self.send_output(id);
         }
         self.plan_decode(id);
-    }
-
-    /// Returns a script that needs more than its slot to its session, which hands it on as a distributed transaction.
-    #[cold]
-    fn answer_cross_slot(&mut self, origin: Origin, body: &[u8]) {
-        let Origin::Whole { client: id, ticket, .. } = origin else { return };
-        let Some(client) = self.clients.get_mut(id) else { return };
-        client.session.answer_cross_slot(ticket, body);
-        client.reads.remove(ticket);
-        client.is_held = false;
-        self.plan_decode(id);
-        self.touch(id);
     }
 }

@@ -88,10 +88,15 @@ impl Proxy {
     fn follow_split(&mut self, parents: PartitionCount) {
         let Some(map) = self.upstream.map() else { return };
         let factor = map.partitions.get() / parents.get();
-        self.clients.values_mut().for_each(|client| client.last_writes.split(factor));
-        self.deferred.split(map, factor, &mut self.clients, &mut Rerouter::new(&mut self.gatherings));
+        for client in self.clients.values_mut() {
+            client.last_writes.split(factor);
+            client.session.note_split();
+        }
+        let mut rerouter = Rerouter::new(&mut self.gatherings);
+        self.deferred.split(map, factor, &mut self.clients, &mut rerouter);
         self.coordinator.follow_split(map);
         self.counting.clear();
+        rerouter.atomic.into_iter().for_each(|(origin, body)| self.distribute(origin, body));
         self.reroute_late_calls();
         self.follow_coordinator();
     }
@@ -102,7 +107,9 @@ impl Proxy {
         let mut rerouter = Rerouter::new(&mut self.gatherings);
         self.upstream
             .pass_to_children(|map, children, origin, body| rerouter.divide(map, children, origin, body));
-        rerouter.further_accepted.into_iter().for_each(|client| self.count_accepted(client));
+        let Rerouter { further_accepted, atomic, .. } = rerouter;
+        further_accepted.into_iter().for_each(|client| self.count_accepted(client));
+        atomic.into_iter().for_each(|(origin, body)| self.distribute(origin, body));
     }
 
     /// Starts or ends the pause. Returns whether it goes on.

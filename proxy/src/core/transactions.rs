@@ -1,7 +1,9 @@
 //! Connects a proxy worker to the [coordinator](crate::transaction) of its distributed transactions.
 
 use super::Proxy;
+use crate::route::only_partition;
 use crate::transaction::StepOrigin;
+use crate::upstream::Origin;
 use ringfort_resp::Command;
 use ringfort_session::hub::HUB_CLIENT;
 use ringfort_session::link::LinkId;
@@ -21,8 +23,37 @@ impl Proxy {
         let map = self.upstream.map().expect("a hub claims only once there is a map");
         let claim = OwnedCommand::decode(map.implied_tags(), body, ticket)
             .expect("the hub encodes each claim from a command that it has parsed");
+        if let Some(partition) = only_partition(&claim.command(), map) {
+            return self.upstream.submit_claim(partition, &claim.command());
+        }
         self.coordinator.begin(HUB_CLIENT, &claim.command(), map, self.upstream.now_us());
         self.follow_coordinator();
+    }
+
+    /// Hands the coordinator a command that its partition has not executed, because a script needs more or the partition has split.
+    /// Its client has sent nothing behind it, and may be gone.
+    #[cold]
+    pub(super) fn distribute(&mut self, origin: Origin, body: Vec<u8>) {
+        let (Origin::Whole { client: id, ticket, .. }, Some(map)) = (origin, self.upstream.map()) else {
+            return;
+        };
+        let is_import = CommandBody::decode(&body).is_ok_and(|body| body.is_import());
+        let command = OwnedCommand::distributed(map.implied_tags(), body, ticket)
+            .expect("a lane holds only commands that this proxy has encoded");
+        match id {
+            HUB_CLIENT => self.coordinator.begin(id, &command.command(), map, self.upstream.now_us()),
+            _ => self.coordinate(id, command, is_import),
+        }
+        self.follow_coordinator();
+    }
+
+    /// Hands the coordinator a command of a client, which may be gone.
+    pub(super) fn coordinate(&mut self, id: u64, command: OwnedCommand, is_import: bool) {
+        // Partitions take all writes of an attempt for those of one client, which matters to these two.
+        let may_join = !is_import && self.clients.get(id).is_none_or(|client| !client.session.is_no_loop());
+        if let Some(map) = self.upstream.map() {
+            self.coordinator.submit(id, command, may_join, map, self.upstream.now_us());
+        }
     }
 
     #[inline(never)]

@@ -1,10 +1,14 @@
 //! The turn of a worker: checks its timers, decodes the clients' commands and submits them, within a budget.
 
 use super::local_reads::RUN_KEYS_MIN;
+use super::set_reads::is_read_from_copies;
 use super::{Client, Proxy, SWEEP_US};
 use crate::lane::LastWrites;
+use crate::route::only_partition;
 use crate::scan::Scan;
 use crate::upstream::Upstream;
+use ringfort_resp::level;
+use ringfort_session::Host as _;
 use ringfort_session::clients::ClientMemory;
 use ringfort_session::{OwnedCommand, PendingReads, Slots, meta_requests};
 
@@ -207,23 +211,33 @@ impl Proxy {
         self.upstream.import_mark = client.session.import_mark();
         // Writes that may overtake each other have no order to keep.
         let is_stamped = self.upstream.needs_stamps && client.session.is_ordered();
-        while !client.is_blocked
+        // A script that turns out to write would lack its stamp.
+        let tries_scripts = client.session.tries_scripts()
+            && !self.upstream.needs_stamps
+            && self.upstream.map().is_some_and(|map| map.feature_level >= level::ONE_PARTITION);
+        while let Some(client) = self.clients.get_mut(id)
+            && !client.is_blocked
             && !client.is_held
-            && let Some(command) = client.session.next(&self.upstream)
+            && let Some(mut command) = client.session.next(&self.upstream)
         {
             self.turn_args += command.args.len();
-            if command.is_distributed(&self.upstream) {
+            let is_atomic = command.is_distributed(&self.upstream);
+            let only = is_atomic.then(|| only_partition(&command, self.upstream.map()?)).flatten();
+            if is_atomic && only.is_none() {
                 let (is_large, ticket, mut command) =
                     (command.is_large(), command.ticket, OwnedCommand::copy(&command));
                 if is_large {
                     command.divide(client.session.take_pieces(ticket));
                 }
-                // Partitions take all writes of an attempt for those of one client, which matters to these two.
-                let may_join = self.upstream.import_mark == 0 && !client.session.is_no_loop();
-                if let Some(map) = ringfort_session::Host::map(&self.upstream) {
-                    self.coordinator.submit(id, command, may_join, map, self.upstream.now_us());
+                let is_import = self.upstream.import_mark != 0;
+                match self.upstream.map().is_some_and(|map| is_read_from_copies(&command.command(), map)) {
+                    true if !is_import && !is_large => self.read_copies(id, command),
+                    _ => self.coordinate(id, command, is_import),
                 }
                 continue;
+            }
+            if tries_scripts && let Some(read) = command.tried_script() {
+                command = read;
             }
             if !command.spec.is_write {
                 if command.wants_version() && client.reads.oldest().is_none() {
@@ -231,7 +245,7 @@ impl Proxy {
                 }
                 client.reads.add(&command);
                 if Scan::is_for(&command)
-                    && let Some(map) = ringfort_session::Host::map(&self.upstream)
+                    && let Some(map) = self.upstream.map()
                 {
                     let (ticket, scan) = (command.ticket, Scan::start(&command, map, |_| true));
                     client.start_scan(id, ticket, scan, &mut self.upstream, &mut self.gatherings);
@@ -244,16 +258,16 @@ impl Proxy {
                 client.session.return_command();
                 client.is_held = true;
                 break;
-            } else if is_stamped && matches!(command.slots, Slots::One(_)) && !command.is_acceptable() {
+            } else if is_atomic && self.upstream.needs_stamps
+                || is_stamped && matches!(command.slots, Slots::One(_)) && !command.is_acceptable()
+            {
                 self.upstream.stamp = Some(self.coordinator.stamp_of_write(id, self.upstream.now_us()));
             }
-            let full = self.upstream.submit(
-                id,
-                &mut client.last_writes,
-                &client.reads,
-                &command,
-                &mut self.gatherings,
-            );
+            let (upstream, last_writes) = (&mut self.upstream, &mut client.last_writes);
+            let full = match only {
+                Some(partition) => upstream.submit_atomic(id, last_writes, &command, partition),
+                None => upstream.submit(id, last_writes, &client.reads, &command, &mut self.gatherings),
+            };
             // Backpressure: the command is queued, but nothing more is decoded until the lane has room.
             if let Some(p) = full {
                 client.is_blocked = true;
@@ -266,6 +280,7 @@ impl Proxy {
             }
         }
         self.upstream.import_mark = 0;
+        let Some(client) = self.clients.get_mut(id) else { return };
         if client.session.has_hub_ops() {
             self.hub.schedule(id);
         }

@@ -64,7 +64,9 @@ impl Proxy {
     pub(super) fn deliver_judged(&mut self, p: u16, origin: Origin, mut reply: Answer<'_>) {
         let partitions = || self.upstream.map().map_or(0, |map| map.partitions.get());
         match origin {
-            Origin::Whole { client: id, ticket, slots } if let Some(version) = take_version(&mut reply) => {
+            Origin::Whole { client: id, ticket, slots, .. }
+                if let Some(version) = take_version(&mut reply) =>
+            {
                 let partitions = partitions();
                 let Some(client) = self.clients.get(id) else { return };
                 let freshness = match self.heard.judge(&client.noted, partitions, p, version) {

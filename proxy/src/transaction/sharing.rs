@@ -51,9 +51,10 @@ impl Sharing {
     }
 }
 
-/// Whether a cluster shares holds. A home that may restart empty would forget the order of its batches.
+/// Whether a cluster shares holds. A home that may restart empty would forget the order of its batches. An only
+/// partition executes batches without holds, and a backup relies on each of its states having all acknowledged writes.
 pub(super) fn is_possible(map: &ClusterMap) -> bool {
-    map.feature_level >= level::SHARED_HOLDS && !map.empties_lost_partitions()
+    map.feature_level >= level::SHARED_HOLDS && !map.empties_lost_partitions() && map.partitions.get() > 1
 }
 
 /// Whether a command can do without a `Try`: it uses only the keys that it names, and stores little more than its arguments.

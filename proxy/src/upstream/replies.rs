@@ -7,6 +7,7 @@ use crate::large_reply::LargeReply;
 use bytes::Bytes;
 use ringfort_session::link::LinkId;
 use ringfort_wire::map::split::NOT_EXECUTED;
+use ringfort_wire::request::NEEDS_LOG;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::script::CROSSES_SLOTS;
 use ringfort_wire::{FrameKind, Reply, Status, WireError, carried, frame};
@@ -62,6 +63,14 @@ impl Upstream {
             }
             (_, Status::Refused(error)) if error == NOT_EXECUTED || owners.len() > 1 => {
                 self.handle_late_refusal(&flight, error, is_current)
+            }
+            (What::Read(number), Status::Done(NEEDS_LOG))
+                if let Some(&origin @ Origin::Whole { .. }) = lane.reader(number) =>
+            {
+                // The client has sent nothing behind such a read, so it can go to the end of the lane.
+                lane.settle_read(number).map(|call| lane.push_write(call));
+                self.succeed(&flight, is_current);
+                Outcome::NeedsLog(origin)
             }
             (What::Read(number), Status::Done(_) | Status::Refused(_)) => {
                 let call = lane.settle_read(number);

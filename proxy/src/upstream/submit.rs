@@ -51,7 +51,8 @@ impl Upstream {
             Route::One(partition) => {
                 sender.is_lone = reads.oldest() == Some(command.ticket);
                 let body = encode_whole(command, self.spares.pop().unwrap_or_default());
-                let origin = Origin::Whole { client, ticket: command.ticket, slots: command.slots };
+                let origin =
+                    Origin::Whole { client, ticket: command.ticket, slots: command.slots, is_atomic: false };
                 self.push(partition.0, origin, body, command, sender)
             }
             Route::All => {
@@ -67,6 +68,23 @@ impl Upstream {
                 self.submit_parts(gather, command, &keys, sender)
             }
         }
+    }
+
+    /// Like [`Self::submit`], for a command that `partition` executes in several slots at one moment.
+    pub(crate) fn submit_atomic(
+        &mut self,
+        client: u64,
+        last_writes: &mut LastWrites,
+        command: &ClientCommand<'_>,
+        partition: PartitionId,
+    ) -> Option<u16> {
+        if command.spec.is_write {
+            last_writes.add_slots(command);
+        }
+        let sender = &mut Sender { connection: self.connections.of(client), last_writes, is_lone: true };
+        let body = encode_whole(command, self.spares.pop().unwrap_or_default());
+        let origin = Origin::Whole { client, ticket: command.ticket, slots: Slots::Many, is_atomic: true };
+        self.push(partition.0, origin, body, command, sender)
     }
 
     /// Whether a command is a split read, and more calls are unanswered than a link carries at once. A deeper pipeline would
@@ -90,12 +108,25 @@ impl Upstream {
     /// Queues an internal command of the hub, even if its lane is full. The hub limits the number of such commands.
     pub(crate) fn submit_internal(&mut self, command: InternalCommand) {
         let Some(p) = self.map.as_ref().map(|map| map.partitions.of(command.slot).0) else { return };
-        let origin =
-            Origin::Whole { client: HUB_CLIENT, ticket: command.ticket, slots: Slots::One(command.slot) };
+        let InternalCommand { ticket, slot, .. } = command;
+        let origin = Origin::Whole { client: HUB_CLIENT, ticket, slots: Slots::One(slot), is_atomic: false };
         let deadline_us = if command.is_patient { NO_DEADLINE } else { self.now_us + self.deadline_us };
-        let (call, lane) =
-            (Call { origin, deadline_us, body: command.body }, &mut self.partitions[usize::from(p)].lane);
-        if command.is_write {
+        self.push_internal(p, Call { origin, deadline_us, body: command.body }, command.is_write);
+    }
+
+    /// Queues the claim of a blocked client that needs several slots of `partition`, even if its lane is full.
+    pub(crate) fn submit_claim(&mut self, partition: PartitionId, claim: &ClientCommand<'_>) {
+        let origin =
+            Origin::Whole { client: HUB_CLIENT, ticket: claim.ticket, slots: Slots::Many, is_atomic: true };
+        let mut body = encode_whole(claim, Vec::new());
+        CommandBody::mark_claim(&mut body);
+        let call = Call { origin, deadline_us: self.now_us + self.deadline_us, body };
+        self.push_internal(partition.0, call, claim.spec.is_write);
+    }
+
+    fn push_internal(&mut self, p: u16, call: Call<Origin>, is_write: bool) {
+        let lane = &mut self.partitions[usize::from(p)].lane;
+        if is_write {
             lane.push_write(call);
         } else {
             lane.push_read(call, ReadOrder::default());

@@ -26,8 +26,11 @@ impl Upstream {
         let What::Write { session, seq } = flight.what else { return None };
         // A stopping proxy might not live to resend the write. And after a failed round, the node may no longer lead.
         let is_stopping = self.postponable_until_us != u64::MAX;
-        let has_client =
-            matches!(lane.writer(session, seq), Some(Origin::Whole { .. } | Origin::Part { .. }));
+        // A split would divide an accepted write.
+        let has_client = matches!(
+            lane.writer(session, seq),
+            Some(Origin::Whole { is_atomic: false, .. } | Origin::Part { .. })
+        );
         (has_client && !is_stopping && flight.round == lane.round())
             .then(|| lane.keep_accepted(session, seq))?
     }

@@ -62,7 +62,7 @@ fn await_rest(steps: &mut PlanSteps<'_>, mut map: ClusterMap) -> Result<ClusterM
     Ok(map)
 }
 
-/// Doubles or quadruples the partitions of `planned`.
+/// Splits the partitions of `planned` into `count`, which one split must reach.
 fn split_once(
     steps: &mut PlanSteps<'_>,
     planned: &ClusterMap,

@@ -10,7 +10,7 @@ use ringfort_cluster::meta::plan::{ObservedCluster, Wanted};
 use ringfort_toolkit::settings::of_map;
 use ringfort_toolkit::terminal::output::bytes;
 use ringfort_wire::map::Machine;
-use ringfort_wire::map::split::FACTOR_MAX;
+use ringfort_wire::map::split::FIRST_FACTOR_MAX;
 use ringfort_wire::settings::PROTECTED_MODE;
 
 use super::{Planned, Scope, SettingsPlan, refused};
@@ -28,7 +28,7 @@ pub(super) fn plan(old: &Path, new: &Path) -> anyhow::Result<Planned> {
         node.machine = Some(Machine { id: machine_id(&node.peer, None), bytes: MACHINE_BYTES });
     }
     map.follow_capacity();
-    let room = SplitRoom { factor_max: FACTOR_MAX, disk_bytes: u64::MAX };
+    let room = SplitRoom { factor_max: FIRST_FACTOR_MAX, disk_bytes: u64::MAX };
     let rooms = map.nodes.iter().map(|node| (node.id.clone(), room)).collect();
     let mut present = of_map(&map);
     // That key of `[cluster]` changes by a restart.

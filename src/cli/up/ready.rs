@@ -205,15 +205,21 @@ impl Banner<'_> {
         }
         line("stop", wrap(&format!("Ctrl-C; the data stays in {data_dir}"), INDENT, WIDTH));
         let known = pids.iter().filter_map(|(id, pid)| Some(format!("{id} {}", (*pid)?)));
+        let is_one = self.partitions == ringfort_ring::PartitionCount::ONE;
         let shape = format!(
-            "{} partitions, {} each",
-            self.partitions.get(),
-            counted(cluster.replicas.into(), "replica", "replicas")
+            "{}, {}{}",
+            counted(self.partitions.get().into(), "partition", "partitions"),
+            counted(cluster.replicas.into(), "replica", "replicas"),
+            if is_one { "" } else { " each" }
         );
+        let why = match is_one && cluster.partitions.unwrap_or_default().fixed().is_none() {
+            true => "\n  One is fastest while each node has all keys; `partitions = 16` gets more.",
+            false => "",
+        };
         let pids = format!("node pids: {}", known.collect::<Vec<_>>().join(", "));
         // Scripts read the pids from one line.
         let gap = if shape.len() + pids.len() + 4 <= WIDTH { "; " } else { "\n  " };
-        format!("{text}\n  {}\n\n  {shape}{gap}{pids}\n", wrap(&self.durability(), 2, WIDTH))
+        format!("{text}\n  {}\n\n  {shape}{gap}{pids}{why}\n", wrap(&self.durability(), 2, WIDTH))
     }
 
     /// The node on which the file gathers the leaders, if there is one.
@@ -292,7 +298,8 @@ cluster "demo" is ready on 127.0.0.1:6379
   but a power cut of this machine can lose the last second. To survive that too,
   set durability = "fsync" in configs/local.toml and save it.
 
-  16 partitions, 3 replicas each; node pids: n1 11, n2 12
+  1 partition, 3 replicas; node pids: n1 11, n2 12
+  One is fastest while each node has all keys; `partitions = 16` gets more.
 "#;
         assert_eq!(text, expected);
 

@@ -208,7 +208,7 @@ fn node_config(ports: &OwnPorts, log_level: &str) -> anyhow::Result<Config> {
     let peer = ports.peer.local_addr()?;
     // As in Redis, only `appendfsync always` makes writes wait for the disk. The start applies that option.
     let text = format!(
-        "[cluster]\nname = \"single\"\npartitions = 16\nreplicas = 1\ndurability = \"buffered\"\nleaders = \"\"\nmaxmemory = \"1gb\"\n\
+        "[cluster]\nname = \"single\"\npartitions = 1\nreplicas = 1\ndurability = \"buffered\"\nleaders = \"\"\nmaxmemory = \"1gb\"\n\
          [log]\nlevel = \"{log_level}\"\n[[node]]\nid = \"n1\"\nclient = \"{client}\"\npeer = \"{peer}\"\n"
     );
     Ok(Config::parse(&text, "the config of --single")?)

@@ -103,7 +103,7 @@ impl World {
             let read = Step::Exec { is_write: false, watch: Watch::Now };
             let pairs = Pair::all(self.options.seed, is_proxy);
             probes.extend(pairs.into_iter().map(|pair| Request::Pair(pair, read)));
-            for p in 0..PARTITIONS {
+            for p in 0..self.options.first_partitions() {
                 let key = self.probe_key(PartitionId(p));
                 probes.push(Request::Set(key, self.workload.fresh()));
             }

@@ -150,7 +150,7 @@ impl World {
             self.splits.faulty_steps = faults.map(draw).collect();
         }
         let factor = if self.rng.one_in(2) { 2 } else { 4 };
-        self.announce_split(most.min(count * factor));
+        self.announce_split(most.min(if count == 1 { 8 * factor } else { count * factor }));
     }
 
     pub(super) fn announce_split(&mut self, count: u16) {

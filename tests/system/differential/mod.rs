@@ -99,7 +99,6 @@ const EXPLAINED: &[(&str, &str)] = &[
         "evalsha before the script's eval in one transaction",
         "may find the script if that spans slots. Not sent",
     ),
-    ("a script that leaves its slot in a pipeline", "may answer TRYAGAIN. Nothing is sent before its reply"),
     (
         "mset and msetnx with half a pair",
         "refused before the slots are looked at, Redis Cluster looks at these first",
@@ -142,11 +141,16 @@ fn number(name: &str) -> Option<u64> {
 }
 
 #[expect(clippy::print_stdout, reason = "a failing run is replayed by what it prints")]
-fn compare(target: Target, seed: u64) {
+fn compare(target: Target, seed: u64, partitions: u16) {
     let more: &[&str] = if target == Target::Nodes { &["--cluster-enabled", "yes"] } else { &[] };
     let Some(redis) = Redis::start(more) else { return };
     let address = redis.address;
-    let mut run = Run::start(target, number("SEED").unwrap_or(seed), redis, Options::default());
+    let mut run = Run::start(
+        target,
+        number("SEED").unwrap_or(seed),
+        redis,
+        Options { partitions, ..Options::default() },
+    );
     if matches!(target, Target::Proxy | Target::Nodes) {
         waits::compare(target, &run.cluster, address);
         channels::compare(target, &run.cluster, address);
@@ -351,20 +355,25 @@ impl Run {
 
 #[test]
 fn the_proxy_answers_as_redis_does() {
-    compare(Target::Proxy, 20_261_001);
+    compare(Target::Proxy, 20_261_001, 16);
 }
 
 #[test]
 fn the_nodes_answer_as_redis_cluster_does() {
-    compare(Target::Nodes, 20_261_002);
+    compare(Target::Nodes, 20_261_002, 16);
 }
 
 #[test]
 fn an_unsharded_database_answers_as_one_redis_does() {
-    compare(Target::Unsharded, 20_261_003);
+    compare(Target::Unsharded, 20_261_003, 16);
 }
 
 #[test]
 fn untagged_keys_answer_as_in_one_redis() {
-    compare(Target::Untagged, 20_261_004);
+    compare(Target::Untagged, 20_261_004, 16);
+}
+
+#[test]
+fn untagged_keys_of_one_partition_answer_as_in_one_redis() {
+    compare(Target::Untagged, 20_261_005, 1);
 }

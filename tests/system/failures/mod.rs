@@ -8,7 +8,7 @@ mod disk_errors;
 mod disk_full;
 mod failover;
 #[cfg(debug_assertions)]
-mod failpoints;
+pub(crate) mod failpoints;
 pub(crate) mod faults;
 mod folders;
 mod last_node;

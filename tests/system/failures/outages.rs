@@ -2,7 +2,7 @@
 
 use crate::support::client::{Client, wait_for_part};
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::wait::{contains, eventually, starts_with};
+use crate::support::wait::{contains, equals, eventually, starts_with};
 use rustix::process::Signal;
 
 /// Two nodes with one copy of each partition, and the node that has the last partition.
@@ -72,7 +72,7 @@ fn the_crash_of_a_leader_disconnects_its_subscribers() {
 #[test]
 fn messages_that_die_with_their_proxy_disconnect_only_their_subscribers() {
     let (mut cluster, live) = two_nodes();
-    let (key, unanswered) = (key_on(&cluster, live), key_on(&cluster, 1 - live));
+    let key = key_on(&cluster, live);
     let connect = |line: &str| subscriber(Client::connect(cluster.addresses[live].proxy), line);
     let lines = ["SUBSCRIBE orders", &format!("SSUBSCRIBE {key}"), "PSUBSCRIBE or*"];
     let (subscribers, mut unrelated) = (lines.map(connect), connect("SUBSCRIBE other"));
@@ -82,14 +82,17 @@ fn messages_that_die_with_their_proxy_disconnect_only_their_subscribers() {
     port.call(&script("'PUBLISH','other'"));
     assert!(unrelated.reply().contains("message"));
 
-    // Under the weaker order a script runs at once, but its messages wait for the earlier commands of its connection.
-    let mut writers = [cluster.client(), cluster.client()];
-    writers.iter_mut().for_each(|writer| assert_eq!(writer.call("CLIENT ORDER KEY"), "+OK\r\n"));
-    cluster.kill(1 - live);
+    // The scripts run only when their proxy stands still, so it never gets their messages.
+    let (mut writers, mut observer) = ([cluster.client(), cluster.client()], cluster.client());
+    assert_eq!(observer.call(&format!("SET {key} 1")), "+OK\r\n");
+    cluster.node(live).signal(Signal::STOP);
     for (writer, call) in writers.iter_mut().zip(["'PUBLISH','orders'", "'SPUBLISH',KEYS[1]"]) {
-        writer.send(format!("GET {unanswered}\r\n").as_bytes()).expect("it is open");
         writer.send(&ringfort_testing::client::encode_line(&script(call))).expect("it is open");
     }
+    eventually("both scripts", START, || equals(observer.call("CLIENT LIST").matches("cmd=eval").count(), 2));
+    assert_eq!(observer.call("PING"), "+PONG\r\n");
+    cluster.proxy().signal(Signal::STOP);
+    cluster.node(live).signal(Signal::CONT);
     wait_for_part(&mut port, &format!("GET {key}"), "3");
     cluster.proxy().kill();
     subscribers.into_iter().for_each(|mut subscriber| assert_eq!(subscriber.rest(), ""));

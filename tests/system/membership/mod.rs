@@ -12,6 +12,7 @@ mod move_faults;
 pub(crate) mod moves;
 #[cfg(debug_assertions)]
 pub(crate) mod names;
+mod one_partition;
 mod plan;
 mod replicas;
 mod restart;

@@ -59,7 +59,7 @@ fn a_file_with_only_nodes_grows_by_one_edit_and_its_room_follows() {
     added.into_iter().for_each(|n| cluster.start_node(n));
     let said = apply(&cluster, &[]);
     for part in [
-        "partitions 16 -> 64",
+        "partitions 1 -> 64",
         "76 of 192 move, the minimum",
         "30.0 MiB -> 40.0 MiB for data; maxmemory follows",
     ] {

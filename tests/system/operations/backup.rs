@@ -140,6 +140,34 @@ fn a_bank_keeps_its_sum_under_transactions_and_a_kill() {
     });
 }
 
+#[test]
+fn one_partition_is_backed_up_at_one_moment() {
+    let cluster = Cluster::start(Options { partitions: 1, ..Options::default() });
+    let (transfers, is_over) = (&AtomicU32::new(0), &AtomicBool::new(false));
+    let path = cluster.folder.0.join("dump.rdb");
+    assert_eq!(cluster.client().call("SETRANGE large 9999999 x"), ":10000000\r\n");
+    std::thread::scope(|scope| {
+        let (_end, cluster) = (EndOnDrop(is_over), &cluster);
+        scope.spawn(move || transfer(cluster, 0, transfers, is_over));
+        let mut seen = 0;
+        for _ in 0..2 {
+            seen = eventually("transfers", START, || {
+                Some(transfers.load(Relaxed))
+                    .filter(|count| *count >= seen + 20)
+                    .ok_or_else(|| "too few".to_owned())
+            });
+            back_up(cluster, &path, &[]);
+            let content = Content::of(&std::fs::read(&path).expect("the file"));
+            assert_eq!((0..ACCOUNTS).map(|n| content.number(&format!("account:{n}"))).sum::<i64>(), 0);
+            assert!(
+                content.number("transfers:0") >= seen.into()
+                    && content.keys.contains_key(&(0, "large".to_owned()))
+            );
+            std::fs::remove_file(&path).expect("it was written");
+        }
+    });
+}
+
 /// Commands that make a key of every kind, each with a command that shows it.
 const KEYS: &[(&str, &str)] = &[
     ("SET text hello PXAT 4000000000000", "PEXPIRETIME text"),

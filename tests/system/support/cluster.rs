@@ -33,6 +33,7 @@ pub(crate) const ACKNOWLEDGED_MIN: u64 = 100;
 pub(crate) struct Options {
     pub(crate) nodes: usize,
     pub(crate) replicas: u8,
+    /// By default the variable PARTITIONS or 16, so that a test can be repeated for one partition.
     pub(crate) partitions: u16,
     pub(crate) durability: &'static str,
     /// The key `leaders`. By default it is the variable LEADERS, with which a test can be repeated for gathered leaders.
@@ -70,7 +71,7 @@ impl Default for Options {
         Self {
             nodes: 3,
             replicas: 3,
-            partitions: 16,
+            partitions: std::env::var("PARTITIONS").map_or(16, |count| count.parse().expect("a number")),
             durability: "buffered",
             leaders: std::env::var("LEADERS").ok(),
             implied_tags: &[],

@@ -70,7 +70,8 @@ impl Config {
         let succession = Succession::new(self.first_leaders(), self.cluster.replicas, &members);
         let demand = Demand::new(&members, self.cluster.replicas, &succession, |_| Some(workers), Vec::new());
         // No split divides the one slot of an unsharded cluster.
-        let auto = if self.implied_tags().is_sharded() { demand.enough() } else { PartitionCount::MIN };
+        let one = PartitionCount::ONE;
+        let auto = if self.implied_tags().is_sharded() { demand.enough(one) } else { one };
         self.fixed_partitions().unwrap_or(auto)
     }
 }

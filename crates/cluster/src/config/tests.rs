@@ -69,7 +69,7 @@ fn built_in_file_is_a_copy_of_the_local_one() {
 fn built_in_file_is_three_nodes_and_a_proxy() {
     let config = Config::parse(LOCAL_TOML, "local.toml").unwrap();
     assert_eq!(config.cluster.name, "demo");
-    assert_eq!(config.first_partitions(1).get(), 16);
+    assert_eq!(config.first_partitions(1).get(), 1);
     assert_eq!(config.first_leaders(), "auto");
     assert!(config.nodes.iter().all(|node| node.proxy.is_some()));
     assert_eq!(config.cluster.durability, Durability::Fsync);
@@ -103,7 +103,9 @@ fn the_keys_that_follow_the_nodes_are_read_as_people_write_them() {
     let config = with("partitions = 'Auto'", "memory = '1.5 GB'").unwrap();
     assert_eq!((config.cluster.partitions, config.nodes[0].memory), (Some(OrAuto::Auto), 3 << 29));
     assert_eq!(with("", "memory = 'auto'").unwrap().nodes[0].memory, 0);
-    assert_eq!([1, 16].map(|workers| config.first_partitions(workers).get()), [16, 64]);
+    assert_eq!([1, 16].map(|workers| config.first_partitions(workers).get()), [1, 1]);
+    let spread = with("leaders = ''", "").unwrap();
+    assert_eq!([1, 16].map(|workers| spread.first_partitions(workers).get()), [32, 64]);
     for (cluster, node, part) in [
         ("partitions = 'automatic'", "", "or write \"auto\""),
         ("maxmemory = 'all'", "", "or write \"auto\""),
@@ -195,12 +197,12 @@ fn one_clear_line_for_each_mistake() {
         (
             "replicas = 3",
             "partitions = 100",
-            "x.toml:3: 'partitions' in [cluster] is 100: use a power of two from 16 to 1024; or write \"auto\"",
+            "x.toml:3: 'partitions' in [cluster] is 100: use 1, or a power of two from 16 to 1024; or write \"auto\"",
         ),
         (
             "replicas = 3",
             "partitions = 65600",
-            "x.toml:3: 'partitions' in [cluster] is 65600: use a power of two from 16 to 1024; or write \"auto\"",
+            "x.toml:3: 'partitions' in [cluster] is 65600: use 1, or a power of two from 16 to 1024; or write \"auto\"",
         ),
         (
             "replicas = 3",

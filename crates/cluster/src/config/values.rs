@@ -105,7 +105,7 @@ pub(super) fn partitions(value: &DeValue<'_>) -> Result<OrAuto<PartitionCount>, 
     OrAuto::read(value, |value| {
         let count = integer(value)?;
         let valid = u16::try_from(count).ok().and_then(PartitionCount::new);
-        valid.ok_or_else(|| format!("is {count}: use a power of two from 16 to 1024"))
+        valid.ok_or_else(|| format!("is {count}: use 1, or a power of two from 16 to 1024"))
     })
 }
 

@@ -14,7 +14,7 @@ use crate::config::{Config, Durability, NodeConfig, OrAuto};
 use crate::memory::machine_id;
 use ringfort_ordered::sort;
 use ringfort_resp::level;
-use ringfort_ring::{NodeId, NodeSpec, PlaceError, place};
+use ringfort_ring::{NodeId, NodeSpec, PartitionCount, PlaceError, place};
 use ringfort_wire::hello::ProbeAck;
 use ringfort_wire::map::{ClusterMap, Machine, MapGroup, MapNode, MapReplica};
 use ringfort_wire::settings::MAXMEMORY;
@@ -138,7 +138,10 @@ pub fn first_map(
 fn formed_by(config: &Config, own: Own<'_>, stores: &[(NodeId, u128)]) -> Result<ClusterMap, PlaceError> {
     let mut specs: Vec<NodeSpec> = config.nodes.iter().map(NodeConfig::spec).collect();
     sort::by(&mut specs, |a, b| a.id.cmp(&b.id));
-    let partitions = config.first_partitions(own.workers);
+    let partitions = match config.first_partitions(own.workers) {
+        PartitionCount::ONE if own.level < level::ONE_PARTITION => PartitionCount::FEW,
+        count => count,
+    };
     let placement = place(None, &specs, partitions, config.cluster.replicas)?;
     let mut next_replica = 1;
     let mut group = |nodes: &[NodeId], leader: &NodeId| {

@@ -72,7 +72,7 @@ fn announce(map: &mut ClusterMap, number: u64, partitions: PartitionCount) -> Re
 }
 
 /// Says what in the map keeps the partitions from splitting, apart from another split.
-pub(crate) fn obstacle(map: &ClusterMap) -> Option<String> {
+pub fn obstacle(map: &ClusterMap) -> Option<String> {
     let changing = (0..).zip(&map.groups).filter(|(_, group)| !group.is_settled());
     let changing: Vec<u16> = changing.map(|(partition, _)| partition).collect();
     Some(if let Some(node) = map.nodes.iter().find(|node| node.is_down || node.store_id == 0) {

@@ -168,6 +168,11 @@ impl PinnedDecoder {
         Self { group, verifier, snapshot_bytes_left: snapshot_bytes, index: 0, rest: Vec::new() }
     }
 
+    /// The index of the stream's snapshot, once that is known.
+    pub(crate) fn snapshot_index(&self) -> Option<u64> {
+        self.verifier.index()
+    }
+
     /// The index that the stream has reached; `None` within a snapshot or a record.
     pub(crate) fn index(&self) -> Option<u64> {
         (self.snapshot_bytes_left == 0 && self.rest.is_empty()).then_some(self.index)

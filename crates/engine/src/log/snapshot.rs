@@ -691,6 +691,11 @@ impl Verifier {
         Self { group, header: None, state: State::Fixed, pending: Vec::new(), totals: Totals::default() }
     }
 
+    /// The snapshot's index, once its header has arrived.
+    pub(super) fn index(&self) -> Option<u64> {
+        self.header.as_ref().map(|header| header.index)
+    }
+
     /// The snapshot's index, once all its bytes have been verified.
     pub(super) fn complete_index(&self) -> Option<u64> {
         self.header.as_ref().filter(|_| self.state == State::Done).map(|header| header.index)

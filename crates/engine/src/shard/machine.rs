@@ -126,6 +126,8 @@ pub struct PartitionMachine {
     /// The node that the current entry's `OOM` replies name; empty if none. No snapshot starts within an entry, so none
     /// needs to hold this.
     full_node: String,
+    /// The slots for which the write that is starting has waited; empty at any other time.
+    awaited_slots: Vec<ringfort_wire::distributed::HoldName>,
     /// The size up to which the leader has reserved room for scripts and transactions, in logical bytes. 0 if they may
     /// use the whole quota and the overdraft, and always below level 7.
     reserved_bytes: u64,
@@ -289,6 +291,7 @@ impl PartitionMachine {
             new_commits: 0,
             run_index: 0,
             full_node: String::new(),
+            awaited_slots: Vec::new(),
             reserved_bytes: 0,
             bytes_before_run: 0,
             following_version: 0,
@@ -368,7 +371,7 @@ impl PartitionMachine {
 
     /// The rules of read-only scripts and transactions. They may arrive before the partition has applied an
     /// entry of the cluster's level.
-    fn read_rules(&self) -> Rules {
+    pub(super) fn read_rules(&self) -> Rules {
         self.rules.max(self.cluster_rules)
     }
 

@@ -319,6 +319,12 @@ impl Reads {
             };
             match turn {
                 ReadTurn::Now => {}
+                ReadTurn::At(_) | ReadTurn::Wait | ReadTurn::Overtaken(_)
+                    if queued.prefers_log && matches!(read.origin, Origin::Link { .. }) =>
+                {
+                    answer_read(cx, read.origin, Status::Done(NEEDS_LOG), ports);
+                    return Attempt::Done;
+                }
                 ReadTurn::At(granted_ms) => {
                     read_ms = granted_ms.min(now_ms);
                     is_ahead_of_hold = true;
@@ -614,7 +620,7 @@ impl Group {
             answer_not_leader(&self.cx, s.origin, ports);
             return;
         }
-        let accepted_batch = || self.cx.slot_waits_of(s.body).accepted_batch.unwrap_or(0);
+        let accepted_batch = || self.cx.accepted_batch_for(s.body).unwrap_or(0);
         let mut read = ReadCommand {
             origin: s.origin,
             session: s.session,

@@ -14,7 +14,7 @@ use super::{Access, Context, Group, Machine, Origin, Ports, Submission};
 use ringfort_cluster::meta::recover::first_index;
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::leads::LeaderTerm;
-use ringfort_wire::map::split::FACTOR_MAX;
+use ringfort_wire::map::split::FIRST_FACTOR_MAX;
 use ringfort_wire::request::Status;
 use ringfort_wire::{ClusterMap, GroupId};
 
@@ -151,7 +151,7 @@ impl Group {
 
     /// The largest factor by which the state can be divided in memory.
     pub fn stripes(&self) -> u16 {
-        self.cx.store().map_or(FACTOR_MAX, |store| store.stripes())
+        self.cx.store().map_or(FIRST_FACTOR_MAX, |store| store.stripes())
     }
 
     /// See [`PartitionMachine::can_divide`].

@@ -3,7 +3,7 @@
 use crate::shard::machine::PartitionMachine;
 use parking_lot::Mutex;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::map::split::FACTOR_MAX;
+use ringfort_wire::map::split::FIRST_FACTOR_MAX;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 
@@ -55,7 +55,7 @@ pub(super) enum ChildStep {
 impl NodeSplits {
     pub(super) fn new(workers: u16) -> Self {
         let progress = || Progress((0..workers).map(|_| AtomicU64::new(0)).collect());
-        let stripes = (0..workers).map(|_| AtomicU16::new(FACTOR_MAX)).collect();
+        let stripes = (0..workers).map(|_| AtomicU16::new(FIRST_FACTOR_MAX)).collect();
         Self { sealed: progress(), settled: progress(), stripes, unstored: Mutex::default() }
     }
 
@@ -78,7 +78,7 @@ impl NodeSplits {
     }
 
     pub(super) fn stripes_min(&self) -> u16 {
-        self.stripes.iter().map(|stripes| stripes.load(Ordering::Relaxed)).min().unwrap_or(FACTOR_MAX)
+        self.stripes.iter().map(|stripes| stripes.load(Ordering::Relaxed)).min().unwrap_or(FIRST_FACTOR_MAX)
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A *quiet* reply was already true when its read was handed to the host, so quiet replies are in order wherever they come
 //! from. Any other reply is true of some later moment. It is kept, and so are the replies directly behind it from the same
-//! slot, which a partition executes in order. The run is *cut* there, and the reads behind the cut are sent again.
+//! partition, which executes them in order. The run is *cut* there, and the reads behind the cut are sent again.
 //!
 //! If others keep writing the keys, each run gets a single reply and may wait a commit for it. So after a few cuts the
 //! remaining reads go as one EXEC.
@@ -11,7 +11,7 @@
 //! - No reply behind a cut reaches the client, unless it is a failure, which shows no data.
 //! - Each run gets its first read answered, or counts a tear for it.
 
-use super::{BATCH_BYTES_MAX, Batch, Entry, Kind, gap};
+use super::{BATCH_BYTES_MAX, Batch, Entry, Kind, Units, gap};
 use crate::replies::ReplyQueue;
 use crate::session::Handed;
 use crate::{Host, PIPELINE_MAX, Slots, Ticket};
@@ -53,6 +53,7 @@ pub(super) struct SentReads {
     first: usize,
     /// Whether the parts of a split read must fit together.
     is_atomic: bool,
+    pub(super) units: Units,
     /// The number of reads behind a cut whose replies have yet to arrive.
     stale: usize,
     /// How often a changed reply has cut a run of this batch.
@@ -68,6 +69,7 @@ impl Default for SentReads {
             limit: PIPELINE_MAX,
             first: 0,
             is_atomic: false,
+            units: Units::default(),
             stale: 0,
             cuts: 0,
             timeouts: OrderedMap::new(),
@@ -80,6 +82,7 @@ impl SentReads {
     pub(super) fn begin(&mut self, position: usize, host: &dyn Host) {
         self.first = position;
         self.is_atomic = host.is_multikey_atomic();
+        self.units = Units::of(host);
         self.room = self.limit;
     }
 
@@ -218,7 +221,7 @@ impl Batch {
         let (entries, sent) = (&self.entries, self.sent);
         // A reply that has come earlier may be older, for example if the link was lost in between.
         let follows =
-            |next: &&Entry| next.shares_slot_with(&entries[index]) && !replies.is_answered(next.ticket);
+            |next: &&Entry| self.reads.units.join(next, &entries[index]) && !replies.is_answered(next.ticket);
         let cut = index + 1 + entries[index + 1..sent].iter().take_while(follows).count();
         if cut < sent {
             self.reads.cuts += 1;

@@ -2,6 +2,8 @@
 //!
 //! Clients that wait for a lock or poll an empty queue send mostly such writes. The leader answers one from its state, or says
 //! that it needs the log. It then goes as a write, for the first time, so it cannot be executed twice.
+//!
+//! A script is tried in the same way, but by the host, because nothing is sent beside it.
 
 use super::{Batch, Entry, Kind};
 use crate::connection::Connection;
@@ -14,18 +16,33 @@ const CREDIT_MIN: i8 = 2;
 const CREDIT_MAX: i8 = 16;
 /// What a try in vain takes away. All writes are thus tried while four in five change nothing.
 const MISS_COST: i8 = 4;
+const SCRIPT_MISS_COST: i8 = 64;
 /// Most bytes of a write that is tried, since it may have to travel twice.
 pub(super) const BYTES_MAX: usize = 1024;
 
 /// How promising it is to try a connection's next write as a read.
 #[derive(Debug, Default)]
-pub(super) struct Credit(i8);
+pub(super) struct Credit {
+    commands: i8,
+    scripts: i8,
+}
 
 impl Credit {
+    /// Whether a script is worth the try.
+    #[inline]
+    pub(super) fn allows_scripts(&self) -> bool {
+        self.scripts >= CREDIT_MIN
+    }
+
+    pub(super) fn count_missed_script(&mut self) {
+        // Many scripts answer nil whatever they do, so a miss at the first try costs much more.
+        self.scripts = if self.scripts > CREDIT_MIN { self.scripts - MISS_COST } else { -SCRIPT_MISS_COST };
+    }
+
     /// Whether a command is worth the try.
     #[inline]
     pub(super) fn allows(&self, spec: &CommandSpec) -> bool {
-        self.0 >= CREDIT_MIN && may_be_unchanged(spec.command)
+        self.commands >= CREDIT_MIN && may_be_unchanged(spec.command)
     }
 }
 
@@ -73,7 +90,9 @@ impl Batch {
             _ => matches!(reply, b":0\r\n" | b"$-1\r\n" | b"*-1\r\n" | b"*0\r\n" | b"_\r\n"),
         };
         if is_empty && may_be_unchanged(spec.command) {
-            self.credit.0 = CREDIT_MAX.min(self.credit.0 + 1);
+            self.credit.commands = CREDIT_MAX.min(self.credit.commands + 1);
+        } else if is_empty && spec.command.is_script() {
+            self.credit.scripts = CREDIT_MAX.min(self.credit.scripts + 1);
         }
     }
 
@@ -82,7 +101,7 @@ impl Batch {
         let index = self.position(ticket).filter(|_| error == NEEDS_LOG.strip_prefix(b"-"));
         let Some(entry) = index.map(|index| &mut self.entries[index]) else { return false };
         entry.kind = Kind::Write;
-        self.credit.0 = (self.credit.0 - MISS_COST).max(-MISS_COST);
+        self.credit.commands = (self.credit.commands - MISS_COST).max(-MISS_COST);
         true
     }
 }

@@ -1,12 +1,13 @@
 //! Sends consecutive writes, with the reads between them, as one EXEC.
 //!
 //! An EXEC takes effect wholly and at one moment, which is more than a pipeline needs, but costs hardly more than its
-//! commands would. In one slot it is one logged operation, and over several a transaction that joins a commit group.
+//! commands would. In one partition it is one logged operation, and over several a transaction that joins a commit group.
 //!
 //! A pipeline must not meet the limits of a transaction, though. An EXEC that is refused has changed nothing, so its commands
 //! are sent again in shorter ones, and at last one by one. Each then gets its own reply or error.
 
 use super::gap::LONG_WAIT_US;
+use super::units::{Units, slots_of};
 use super::{BATCH_BYTES_MAX, Batch, Entry, Kind};
 use crate::connection::Connection;
 use crate::multi::transaction::WRITING_EXEC;
@@ -18,9 +19,8 @@ use ringfort_ordered::OrderedMap;
 use ringfort_resp::decode::split_whole;
 use ringfort_resp::{Command, CommandSpec, ErrorClass};
 use ringfort_ring::Slot;
-use ringfort_wire::script::CROSSES_SLOTS;
 
-/// The commits that a transaction over several slots takes one after the other. Writes that need no more go one by one.
+/// The commits that a distributed transaction takes one after the other. Writes that need no more go one by one.
 const TRANSACTION_COMMITS: usize = 3;
 /// Most writes that go one by one if reads stand between them.
 const SINGLE_WRITES_MAX: usize = 8;
@@ -38,8 +38,6 @@ pub(super) struct Limit {
     entries: usize,
     /// The last entry that must go alone.
     alone_through: Option<Ticket>,
-    /// Whether a script among the next writes has needed more than its slot.
-    has_crossed_slots: bool,
     /// The slot of the last step and its reply, if that was refused because memory is full.
     pub(super) full: Option<(Slot, Vec<u8>)>,
 }
@@ -57,7 +55,7 @@ impl Limit {
 
 impl Default for Limit {
     fn default() -> Self {
-        Self { entries: PIPELINE_MAX, alone_through: None, has_crossed_slots: false, full: None }
+        Self { entries: PIPELINE_MAX, alone_through: None, full: None }
     }
 }
 
@@ -89,22 +87,21 @@ fn commits_max(reads: usize) -> usize {
     SINGLE_WRITES_MAX.min(TRANSACTION_COMMITS + reads)
 }
 
-/// Chooses between sending all `writes` as a transaction, and sending only the first ones, which share a slot.
-fn cheapest_step(writes: &[Entry]) -> (&[Entry], Slots) {
+/// Chooses between sending all `writes` as a transaction, and sending only the first ones, which one operation can hold.
+fn cheapest_step(writes: &[Entry], units: Units) -> &[Entry] {
     let is_write = |entry: &Entry| entry.kind != Kind::Read;
-    let by_slot = || writes.chunk_by(Entry::shares_slot_with);
-    let commits_of = |step: &[Entry]| if step[0].slots == Slots::Many { TRANSACTION_COMMITS } else { 1 };
-    let commits: usize = by_slot().filter(|step| step.iter().any(is_write)).map(commits_of).sum();
+    let by_unit = || writes.chunk_by(|one, other| units.join(one, other));
+    let commits_of = |step: &[Entry]| units.unit_of(step[0].slots).map_or(TRANSACTION_COMMITS, |_| 1);
+    let commits: usize = by_unit().filter(|step| step.iter().any(is_write)).map(commits_of).sum();
     if commits > commits_max(writes.iter().filter(|entry| !is_write(entry)).count()) {
-        return (writes, Slots::Many);
+        return writes;
     }
-    let last = by_slot().next().and_then(|step| step.iter().rposition(is_write)).unwrap_or(0);
-    (&writes[..=last], writes[0].slots)
+    &writes[..=by_unit().next().and_then(|step| step.iter().rposition(is_write)).unwrap_or(0)]
 }
 
 /// Whether the write just decoded, which is in `slot`, is followed in `input` by reads and by so few writes that each goes
 /// alone. The reads then stay in the input, where a node's proxy port answers them from its replicas.
-pub(super) fn has_few_writes_ahead(slot: Slot, input: &[u8], connection: &Connection) -> bool {
+pub(super) fn has_few_writes_ahead(slot: Slot, input: &[u8], units: Units, connection: &Connection) -> bool {
     let (mut start, mut ranges) = (0, Vec::with_capacity(8));
     let (mut writes, mut reads, mut reads_in_a_row) = (1, 0, 0);
     while reads_in_a_row <= READS_BETWEEN_MAX
@@ -114,11 +111,12 @@ pub(super) fn has_few_writes_ahead(slot: Slot, input: &[u8], connection: &Connec
         let is_read = matches!(arg(0), b"GET" | b"get")
             || ringfort_resp::commands::lookup(arg(0))
                 .is_some_and(|spec| !spec.is_write && spec.keys.first == 1);
-        // A second write of the same slot can share the commit of the first.
-        let is_in_slot = || connection.tags.slot_in(connection.database, arg(1)) == slot;
+        // A second write can share the commit of the first, unless a read of another partition stands between them.
+        let unit_of = |slot| units.unit_of(Slots::One(slot));
+        let is_in_unit = || unit_of(connection.tags.slot_in(connection.database, arg(1))) == unit_of(slot);
         if is_read {
             (reads, reads_in_a_row) = (reads + 1, reads_in_a_row + 1);
-        } else if writes == commits_max(reads) || start == 0 && is_in_slot() {
+        } else if writes == commits_max(reads) || units.are_one() || start == 0 && is_in_unit() {
             return false;
         } else {
             (writes, reads_in_a_row) = (writes + 1, 0);
@@ -152,19 +150,19 @@ impl Batch {
         connection: &Connection,
         host: &dyn Host,
     ) -> Option<Handed> {
-        let (start, has_crossed_slots) = (self.sent, core::mem::take(&mut self.writes.has_crossed_slots));
+        let start = self.sent;
         if Some(self.entries[start].ticket) <= self.writes.alone_through {
             return None;
         }
         // While memory is short, only a read that goes alone can wait for room for its reply.
         let entries_max = if is_limited { 1 } else { self.writes.entries };
-        let (writes, slots) = match self.entries[start].kind {
-            Kind::Write | Kind::Exec(_) => cheapest_step(self.joinable_writes(replies, entries_max)),
+        let writes = match self.entries[start].kind {
+            Kind::Write | Kind::Exec(_) => {
+                cheapest_step(self.joinable_writes(replies, entries_max), Units::of(host))
+            }
             Kind::Read => {
                 let count = self.contended_reads(entries_max, replies)?;
-                let reads = &self.entries[start..start + count];
-                let is_in_slot = reads.iter().all(|read| read.shares_slot_with(&reads[0]));
-                (reads, if is_in_slot { reads[0].slots } else { Slots::Many })
+                &self.entries[start..start + count]
             }
             Kind::ReadOfAll | Kind::Alone => return None,
         };
@@ -180,7 +178,7 @@ impl Batch {
         let joined = Joined {
             entries: start..end,
             spec: if is_write { &WRITING_EXEC } else { Command::Exec.spec() },
-            slots: if has_crossed_slots { Slots::Many } else { slots },
+            slots: slots_of(writes),
             args: [0..0, 0..0, first.bytes.start..entries[end - 1].bytes.end],
             is_of_cache: host.map().is_some_and(|map| map.empties_lost_partitions()),
             sent_us: connection.clients.now_us(),
@@ -237,10 +235,6 @@ impl Batch {
     fn retry_joined(&mut self, joined: &Joined, refusal: &[u8], connection: &Connection) {
         let count = joined.entries.len();
         self.sent = joined.entries.start;
-        if refusal == CROSSES_SLOTS && joined.slots != Slots::Many {
-            self.writes.has_crossed_slots = true;
-            return;
-        }
         self.writes.entries = (count / 2).max(1);
         let is_slow = connection.clients.now_us() >= joined.sent_us + SLOW_REFUSAL_US;
         if is_slow || count <= TRANSACTION_COMMITS || ErrorClass::of(refusal) == Some(ErrorClass::ClusterDown)

@@ -6,27 +6,27 @@
 //! exception, because its job is a single request. While somebody monitors, every script is a job. So is each
 //! script of a restricted user, whose rights travel with it, and each of a client that tracks keys.
 //!
-//! No command may overtake a script that needs more than its slot; see [`crossing`]. Under the order `key`, a script is a job
-//! too until it is known whether it stays in its slot, and is part of a [batch](crate::batch) if it may not.
+//! A proxy may have to send a script again as a distributed transaction, which no command may have overtaken. So there a script
+//! is part of a [batch](crate::batch) under either order of its connection.
 //!
 //! On the node, `crates/engine/src/shard/machine/script.rs` runs the script.
 
-pub(crate) mod crossing;
 mod job;
 pub(crate) mod publishers;
 
 pub(crate) use job::{Job, Request};
 
-use crate::dispatch::{Dispatch, implied_tags, slots_of};
+use crate::dispatch::distributed::can_distribute;
+use crate::dispatch::{Dispatch, slots_of};
 use crate::multi::transaction::Step;
-use crate::script_cache::{Reach, Record, ScriptKey, ScriptUse, Traits};
+use crate::script_cache::{ScriptKey, Traits};
 use crate::session::{Due, NAMES_MAX, Next, Pending};
 use crate::{Answer, Args, ClientCommand, Host, Mode, Session, Slots, Ticket};
 use job::Progress;
+use publishers::may_publish;
 use ringfort_lua::{Flags, Sha};
 use ringfort_resp::{Command, CommandSpec, ErrorClass};
-use ringfort_ring::ImpliedTags;
-use ringfort_wire::functions::{Function, Library};
+use ringfort_ring::{ImpliedTags, unsharded_slot};
 use ringfort_wire::script::{BODY_BYTES_MAX, BODY_TOO_LONG, NO_SCRIPT, count_keys};
 use std::sync::LazyLock;
 
@@ -131,29 +131,12 @@ fn traits_of_function(name: &[u8], host: &dyn Host) -> Traits {
     Traits::of_flags(Flags::from_bits(function.map_or(0, |function| function.flags)))
 }
 
-fn find_function<'a>(name: &[u8], host: &'a dyn Host) -> Option<(&'a Library, &'a Function)> {
-    host.map()?.functions().library_of(name)
-}
-
-/// Identifies the script, SHA1 or function that a command runs.
+/// Marks a command if it is a script that the host can run as a distributed transaction.
 #[inline]
-fn script_use(spec: &CommandSpec, args: Args<'_>, host: &dyn Host) -> ScriptUse {
-    let function = spec.command.is_function_call().then(|| find_function(args.get(1), host)).flatten();
-    crossing::script_use(args, function.map_or(0, |(library, _)| library.version), implied_tags(host))
-}
-
-/// Reads what a command runs. A function counts with its whole library, any part of which it may call.
-#[cold]
-fn reach_of(spec: &CommandSpec, script: &[u8], traits: Traits, host: &dyn Host) -> Reach {
-    match spec.command {
-        Command::Eval | Command::EvalRo => Reach::of(script),
-        Command::EvalSha | Command::EvalShaRo => traits.reach,
-        _ => find_function(script, host).map_or(Reach::CALLS, |(library, function)| {
-            let mut reach = Reach::of(&library.code);
-            reach |= Reach::of_flags(Flags::from_bits(function.flags));
-            reach
-        }),
-    }
+pub(crate) fn mark<'a>(spec: &CommandSpec, args: Args<'a>, host: &dyn Host) -> Args<'a> {
+    let may_cross_slots =
+        spec.command.is_script() && unsharded_slot(args.database).is_none() && can_distribute(host);
+    Args { may_cross_slots, ..args }
 }
 
 impl Session {
@@ -174,12 +157,10 @@ impl Session {
             return Some(self.start_job(Box::new(job), spec, start));
         }
         let line = self.connection.monitor_line(spec, args);
-        let args = Args { is_monitored: line.is_some(), ..crossing::mark(spec, args, host) };
-        // In an unsharded database only FLUSHALL and SWAPDB cross slots, so a script is trusted until it has called one.
-        let is_unsharded = ringfort_ring::UNSHARDED_DATABASES.contains(&args.database);
-        let is_observed =
-            (args.may_cross_slots || is_unsharded) && slots != Slots::Many && !self.connection.is_batched();
-        let script = is_observed.then(|| script_use(spec, args, host));
+        let args = Args { is_monitored: line.is_some(), ..mark(spec, args, host) };
+        if self.mode == Mode::Proxy {
+            self.batch.require();
+        }
         let rights = self.connection.rights.as_deref();
         let tags = &self.connection.tags;
         let (job, is_awaited) = match self.prepare(spec, body_slots(slots, args, tags), args, host) {
@@ -192,30 +173,10 @@ impl Session {
                         return None;
                     }
                 };
-                let record = script.map(|script| {
-                    let reach = || {
-                        if is_unsharded {
-                            Reach::default()
-                        } else {
-                            reach_of(spec, args.get(1), traits, host)
-                        }
-                    };
-                    self.connection.clients.scripts().pipelining.judge(script, reach)
-                });
-                if record == Some(Record::CrossesSlots) {
-                    self.batch.require();
-                }
                 // A script without KEYS may still touch a key, and must then be sent again to that key's partition.
-                let is_awaited = line.is_some()
-                    || slots == Slots::None && traits.may_call
-                    || record == Some(Record::Unknown)
-                    || record == Some(Record::CrossesSlots) && self.mode == Mode::Node;
-                if !is_awaited
-                    && slots != Slots::Many
-                    && self.connection.names_publish(spec, args, traits, script, host)
-                {
-                    let script = script.unwrap_or_else(|| script_use(spec, args, host));
-                    self.publishers.add_script(script, slots, &self.replies, &self.connection.clients);
+                let is_awaited = line.is_some() || slots == Slots::None && traits.may_call;
+                if self.mode == Mode::Node && may_publish(spec, args, traits, host) {
+                    self.publishers.add(Ticket(self.replies.last_ticket().0.wrapping_add(1)), slots);
                 }
                 let request = match spec.command.is_function_call() {
                     true => Request::call(spec, slots, args, host),
@@ -228,10 +189,10 @@ impl Session {
                 (Job::run(request.restricted(rights).in_protocol(self.protocol())), is_awaited)
             }
         };
-        let mut job = Box::new(job.observing(script));
+        let mut job = Box::new(job);
         job.monitor_line = line;
         let next = self.start_job(job, spec, start);
-        // A script that stays in its slot is a single request, which nothing can overtake, so decoding may continue.
+        // The script is a single request, or a step of a batch, so decoding may continue.
         if !is_awaited {
             self.awaited.cancel();
         }
@@ -258,11 +219,8 @@ impl Session {
             _ => return None,
         };
         let prepared = self.prepare(spec, slots, args, host);
-        // All later commands wait for a transaction that may cross slots.
-        let may_publish = !multi.may_cross_slots
-            && prepared
-                .as_ref()
-                .map_or(true, |traits| self.connection.names_publish(spec, args, *traits, None, host));
+        let may_publish = self.mode == Mode::Node
+            && prepared.as_ref().map_or(true, |traits| may_publish(spec, args, *traits, host));
         let is_distributed = multi.slots() == Slots::Many;
         self.multi.transaction_mut()?.may_script_publish |= may_publish;
         let mut job = prepared.err()?;
@@ -271,12 +229,7 @@ impl Session {
             && is_distributed
             && let Some(body) = self.multi.transaction_mut()?.evaluated_body(args.get(1))
         {
-            *job = Job::keep(
-                body,
-                slots,
-                loaded_key(args.get(1), slots, host),
-                Traits::of(body).with_reach(Reach::of(body)),
-            );
+            *job = Job::keep(body, slots, loaded_key(args.get(1), slots, host), Traits::of(body));
         }
         Some(self.start_job(job, spec, start))
     }
@@ -393,11 +346,6 @@ impl Session {
                 self.due = Some(Due::Again(ticket));
                 return self.keep_job(ticket, job);
             }
-            Progress::CrossesSlots => {
-                self.remember_cross_slot(&job);
-                self.keep_job(ticket, job);
-                return self.schedule_cross_slot(ticket);
-            }
             Progress::Passes => {
                 return match job.monitor_line {
                     Some(line) => self.answer(ticket, self.connection.show_script(line, &answer.bytes())),
@@ -419,7 +367,6 @@ impl Session {
         {
             self.answered(ticket, &asked, reply.strip_prefix(b"-"), reply.len(), is_next);
         }
-        self.follow_cross_slot();
     }
 
     /// Clears the script caches if a partition's error is NOSCRIPT, which shows that scripts were evicted, or flushed

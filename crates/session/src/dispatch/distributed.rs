@@ -59,8 +59,8 @@ pub(crate) fn is_split(spec: &CommandSpec, args: Args<'_>, host: &dyn Host) -> b
 }
 
 impl ClientCommand<'_> {
-    /// Whether the host must execute the command as a transaction over several slots. Any other command with
-    /// [`Slots::Many`] is split among its partitions.
+    /// Whether the host must execute the command in several slots at one moment: as one operation if they are in one partition,
+    /// and else as a distributed transaction. Any other command with [`Slots::Many`] is split among its partitions.
     #[inline]
     pub fn is_distributed(&self, host: &dyn Host) -> bool {
         let is_partly_lost = || self.spec.scope == Scope::Split && self.needs_lost_partition(host);

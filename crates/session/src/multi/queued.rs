@@ -3,13 +3,14 @@
 
 use crate::client_command::Trailer;
 use crate::dispatch::slots_of;
-use crate::{Args, ClientCommand, Pieces, Ticket, encode_command};
+use crate::{Args, ClientCommand, Pieces, Slots, Ticket, encode_command};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_ring::ImpliedTags;
 use ringfort_wire::FlushTime;
 use ringfort_wire::carried::reports::Publishes;
 use ringfort_wire::request::CommandBody;
+use ringfort_wire::script::named_slot;
 use ringfort_wire::transaction::Commands;
 
 /// The commands of an EXEC that have not been taken yet.
@@ -70,6 +71,20 @@ impl OwnedCommand {
             implied_tags: ImpliedTags::NONE,
         };
         Some(Self { bytes, head, ranges, tags: tags.clone(), pieces: None })
+    }
+
+    /// Decodes a command that a partition has not executed, so that it can be a distributed transaction instead. It loses
+    /// what was meant for that partition alone, such as its stamp.
+    pub fn distributed(tags: &ImpliedTags, bytes: Vec<u8>, ticket: Ticket) -> Option<Self> {
+        let mut sent = Self::decode(tags, bytes, ticket)?;
+        if sent.head.spec.command.is_script()
+            && let Some(numkeys) = sent.ranges.get_mut(2)
+            && named_slot(&sent.bytes[numkeys.clone()]).is_some()
+        {
+            numkeys.end = numkeys.start + 1;
+            sent.bytes[numkeys.start] = b'0';
+        }
+        Some(Self::copy(&ClientCommand { slots: Slots::Many, ..sent.command() }))
     }
 
     /// Makes an EXEC that [is a batch](CommandBody::mark_batch) of encoded `commands`, in place of the command `first`.

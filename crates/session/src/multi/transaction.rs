@@ -61,8 +61,6 @@ pub(crate) struct Transaction {
     pub(crate) shown: Vec<(usize, Vec<u8>)>,
     /// Whether the reply will list the commands of scripts, so that `shown` must wait for it.
     pub(crate) has_monitored_scripts: bool,
-    /// Whether a script may need more than its slot, so that the transaction must be sent again as a distributed one.
-    pub(crate) may_cross_slots: bool,
     /// The user's rights at MULTI. While they last, each queued command has passed them.
     pub(crate) rights: Option<std::sync::Arc<ringfort_wire::acl::Rights>>,
     /// Approximate memory use, in bytes.
@@ -158,7 +156,6 @@ impl Transaction {
         self.is_write |= spec.is_write;
         self.returns_data |= !spec.is_write || spec.command.may_return_data() || is_set_with_get(spec, args);
         self.has_monitored_scripts |= args.is_monitored;
-        self.may_cross_slots |= args.may_cross_slots;
         Ok(())
     }
 
@@ -275,11 +272,6 @@ impl Transaction {
 
     pub(crate) fn slots(&self) -> Slots {
         if self.is_distributed { Slots::Many } else { self.first_slot() }
-    }
-
-    /// Leaves the transaction to the host's coordinator, because one of its scripts has crossed slots.
-    pub(crate) fn distribute(&mut self) {
-        self.is_distributed = true;
     }
 
     /// Whether the host can execute a transaction over several slots.

@@ -48,9 +48,7 @@ impl Session {
             {
                 self.notice_error(ticket, error);
             }
-            self.answer_pending(ticket, pending, reply);
-            // A final `+OK` takes the fast path, which does not check whether it ends a script that has crossed slots.
-            return self.follow_cross_slot();
+            return self.answer_pending(ticket, pending, reply);
         }
         self.awaited.end(ticket);
         let error = match reply {
@@ -81,7 +79,6 @@ impl Session {
         }
         self.answered(ticket, &asked, error, reply_bytes, is_next);
         self.count_held();
-        self.follow_cross_slot();
     }
 
     /// Records an answered command in the statistics and the slow log. `is_oldest` is true if all earlier commands were

@@ -83,11 +83,7 @@ impl Session {
         let may_outlive = self.ending.depart(self.connection.clients.now_us());
         let has_input = self.input.may_have_command();
         let has_steps = self.batch.is_unsent(self.replies.last_ticket());
-        let has_commands = has_input
-            || has_steps
-            || self.due.is_some()
-            || !self.pending.is_empty()
-            || self.has_pipelined_script();
+        let has_commands = has_input || has_steps || self.due.is_some() || !self.pending.is_empty();
         // Nothing may be popped or counted for a client that is gone. Redis also drops the commands of a paused one.
         let is_paused = self.next_command.is_paused() && self.connection.clients.is_paused_by_client();
         let is_waiting = self.is_blocked() || (self.is_subscriber() || is_paused) && !has_steps;

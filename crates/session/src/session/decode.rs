@@ -138,11 +138,7 @@ impl Session {
     /// the same ticket. The host may do that only while it has another command of the session that is no part of a batch.
     pub fn return_command(&mut self) {
         debug_assert!(!self.batch.is_closed(), "a step of a batch has nothing to wait for");
-        let ticket = self
-            .cross_slot
-            .sent()
-            .or_else(|| self.awaited.ticket())
-            .unwrap_or_else(|| self.replies.last_ticket());
+        let ticket = self.awaited.ticket().unwrap_or_else(|| self.replies.last_ticket());
         // An EXEC or a script job cannot be decoded again, because its state has moved to `pending`.
         if matches!(self.pending.get(&ticket), Some(Pending::Exec(_) | Pending::Script(_))) {
             self.due = Some(Due::Again(ticket));
@@ -285,16 +281,15 @@ impl Session {
             other => matches!(other, Dispatch::MetaRequest(_, MetaChange::Functions(_))),
         };
         let needs_order = !self.multi.is_open() && needs_order(&dispatch, args, host);
-        let is_behind_publisher = self.publishers.delays(&dispatch, self.multi.transaction(), &self.replies);
         let must_wait = if self.divided.is_some() {
             self.replies.unanswered() != 0
         } else if self.connection.joins_batch(&dispatch, &self.multi) {
             self.connection.order.end_run();
-            is_behind_publisher
+            false
         } else if !self.batch.is_empty()
             && matches!(dispatch, Dispatch::Connection(spec) if self.may_stand_in_batch(spec, args, host))
         {
-            is_behind_publisher
+            false
         } else {
             let is_behind_batch = !self.batch.is_empty() && !is_harmless_in_batch(&dispatch, &self.multi);
             self.replies.unanswered() != 0
@@ -302,7 +297,7 @@ impl Session {
                     || changes_replicas
                     || needs_order
                     || matches!(dispatch, Dispatch::Server(_)))
-                || is_behind_publisher
+                || self.publishers.delays(&dispatch, self.multi.transaction(), &self.replies)
                 || self.connection.waits_for_order(&dispatch, args, &self.multi, &self.replies)
         };
         if must_wait {

@@ -30,11 +30,6 @@ pub(crate) enum HubOp {
 }
 
 impl HubOp {
-    /// Whether this is the reply of a command that has been executed, rather than a command that is still to be.
-    pub(crate) fn is_script_reply(&self) -> bool {
-        matches!(self, Self::Carried(_))
-    }
-
     fn publishes(&self) -> bool {
         matches!(self, Self::Publish(_) | Self::Carried(_))
     }
@@ -162,7 +157,6 @@ impl Session {
         self.hub_ops.queue.insert(at, (ticket, HubOp::Carried(wrapped.to_vec())));
         self.executing_bytes += wrapped.len();
         self.count_held();
-        self.follow_cross_slot();
     }
 
     /// Answers an EXEC whose `reply` lacks the replies of its hub operations, each of which belongs at an offset.

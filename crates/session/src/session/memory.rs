@@ -132,9 +132,7 @@ impl ReplyRoom for Session {
     }
 
     fn needs_reply(&self, ticket: Ticket) -> bool {
-        // A script that has crossed slots waits for the replies to the scripts behind it.
         self.replies.is_next(ticket) && self.reply_room(ticket) == usize::MAX
-            || !self.cross_slot.is_empty() && self.replies.output_bytes() == 0
     }
 
     fn ignores_reply(&self, ticket: Ticket) -> bool {

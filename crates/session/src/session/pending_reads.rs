@@ -142,7 +142,7 @@ fn each_access(
         Slots::One(slot) if compares_keys => each_key(command, slot, &mut visit),
         Slots::One(slot) => visit(whole(slot.0)),
         Slots::Many => {
-            if !is_affordable(command.args.len()) {
+            if command.spec.command == Command::Exec || !is_affordable(command.args.len()) {
                 return visit(whole(ALL_SLOTS));
             }
             command.args.keys(command.spec).for_each(|key| visit(whole(command.implied_tags.slot_of(key).0)));

@@ -1,8 +1,8 @@
 //! The numbered databases of a partition. Each has its own tables, and records do not store their database. Flushing or
 //! swapping a database therefore only moves a pointer, and iterating over one never meets the keys of another.
 //!
-//! A database consists of up to four *stripes*, each with the tables of an equal range of slots. They share no memory, so
-//! a [split](super::divide) moves no key. Replicas may differ in their stripes, so no replicated result depends on them.
+//! A database consists of up to four *stripes*, or 64 if it has all slots, each with the tables of an equal range of slots. They
+//! share no memory, so a [split](super::divide) moves no key. Replicas may differ in their stripes, so no replicated result depends on them.
 
 use crate::{
     DATABASES, Name, Policy,
@@ -15,6 +15,8 @@ const SPARE_SEGMENTS: usize = 512;
 
 /// Most stripes of a database. Each one in use leaves some pages of its arena partly empty.
 pub(crate) const STRIPES_MAX: usize = 4;
+/// The stripes of a database that has all slots: as many as 16 partitions have together.
+const STRIPES_OF_ALL_SLOTS: usize = 16 * STRIPES_MAX;
 /// The slots of the smallest partition. No split could use a smaller stripe.
 const STRIPE_SLOTS_MIN: usize = 16;
 
@@ -72,7 +74,9 @@ pub(crate) struct NamedRecord<'a> {
 impl Databases {
     /// Creates empty databases with `slots_len` slots each.
     pub(crate) fn new(slots_len: usize) -> Self {
-        let stripes = if slots_len.is_power_of_two() {
+        let stripes = if slots_len == usize::from(ringfort_ring::SLOTS) {
+            STRIPES_OF_ALL_SLOTS
+        } else if slots_len.is_power_of_two() {
             (slots_len / STRIPE_SLOTS_MIN).clamp(1, STRIPES_MAX)
         } else {
             1

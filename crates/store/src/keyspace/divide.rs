@@ -21,7 +21,7 @@ impl Store {
         assert!(self.stripes().is_multiple_of(factor), "each part gets whole stripes");
         assert!(!self.is_undo_open(), "the parts have no changes that may still be undone");
         self.snapshot_abort();
-        let import_places = self.import_places().clone();
+        let (import_places, watch_versions) = (self.import_places().clone(), self.watch_versions_of_child());
         let mut parts = Vec::new();
         for (i, databases) in self.databases.divide(factor.into()).into_iter().enumerate() {
             let first = self.first + (i * databases.slots_len()) as u16;
@@ -43,7 +43,7 @@ impl Store {
             part.set_log_time(self.usage.log_time_ms);
             part.set_index(self.changes.index);
             // The versions have only the hashes of names, which do not tell their slots.
-            part.changes.set_watch_versions(self.changes.watch_versions().cloned().map(Box::new));
+            part.changes.set_watch_versions(watch_versions.clone());
             parts.push(part);
         }
         parts

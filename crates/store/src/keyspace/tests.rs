@@ -161,7 +161,8 @@ fn flushed_records_are_freed_in_slices() {
     while session.store.reclaim(10) {
         steps += 1;
     }
-    assert!((10..=40).contains(&steps), "{steps} steps");
+    // Each of the 64 stripes has its own tables and arena.
+    assert!((64..=256).contains(&steps), "{steps} steps");
     assert!(!session.store.reclaim(1));
 }
 

@@ -53,6 +53,12 @@ pub(crate) enum OldVersion {
     SharedReset(u8, DatabaseReset),
 }
 
+/// Most names of one generation of exact versions. At 5,000 new names a second a WATCH stays valid for 13 s, and two full
+/// generations take about 4 MiB.
+const TRACKED_NAMES_MAX: usize = 1 << 16;
+/// The same for a partition that has all slots.
+const ALL_TRACKED_NAMES_MAX: usize = 16 * TRACKED_NAMES_MAX;
+
 /// Whether a watched key existed at WATCH, and whether it has a record now.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Presence {
@@ -61,9 +67,19 @@ pub(crate) struct Presence {
 }
 
 impl Store {
-    /// Most names that one call of [`Store::track_names`] takes, and that one generation of exact versions holds. At
-    /// 5,000 new names a second a WATCH stays valid for 13 s, and two full generations take about 4 MiB.
-    pub const TRACKED_NAMES_MAX: usize = 1 << 16;
+    /// Most names that one call of [`Store::track_names`] takes, and that one generation of exact versions holds. An only
+    /// partition has as many as 16 have together.
+    pub fn tracked_names_max(&self) -> usize {
+        let has_all_slots = self.databases.slots_len() == usize::from(ringfort_ring::SLOTS);
+        if has_all_slots && self.rules.spans_slots() { ALL_TRACKED_NAMES_MAX } else { TRACKED_NAMES_MAX }
+    }
+
+    /// The watch versions for a child of this partition. It gets none if they are more than it may have itself, and the
+    /// transactions that watch its keys then start again.
+    pub(super) fn watch_versions_of_child(&self) -> Option<Box<WatchVersions>> {
+        let fits = self.exact_versions().is_none_or(|exact| exact.largest_generation() <= TRACKED_NAMES_MAX);
+        self.changes.watch_versions().filter(|_| fits).cloned().map(Box::new)
+    }
 
     /// Sets the log index of the entry that is applied from now on.
     #[inline]
@@ -94,14 +110,15 @@ impl Store {
 
     /// Tracks the changes of the names from [`Store::encode_tracked_names`] exactly, from the current log index on. A
     /// name that is tracked already keeps its version. Returns the number of names that it took, which is at most
-    /// [`Store::TRACKED_NAMES_MAX`].
+    /// [`Store::tracked_names_max`].
     pub fn track_names(&mut self, encoded: &[u8], log_time_ms: u64) -> usize {
         let (hashes, index) = (encoded.as_chunks().0, self.changes.index);
-        let hashes = &hashes[..hashes.len().min(Self::TRACKED_NAMES_MAX)];
+        let names_max = self.tracked_names_max();
+        let hashes = &hashes[..hashes.len().min(names_max)];
         if !hashes.is_empty() {
             self.edit_watch_versions(|versions| {
                 let exact = versions.exact.get_or_insert_with(|| ExactVersions::new(log_time_ms));
-                exact.track(hashes.iter().copied().map(u64::from_le_bytes), index, log_time_ms);
+                exact.track(hashes.iter().copied().map(u64::from_le_bytes), names_max, index, log_time_ms);
             });
         }
         hashes.len()
@@ -164,7 +181,7 @@ impl Store {
             || record.is_some_and(|record| record.has_due_fields(now_ms))
     }
 
-    /// Appends the encoded watch versions: at most 41 KiB of shared ones, and about 2 MiB of exact ones. Appends
+    /// Appends the encoded watch versions: at most 41 KiB of shared ones, and 16 bytes for each exact one. Appends
     /// nothing if changes are not tracked.
     pub fn encode_watch_versions(&self, out: &mut Vec<u8>) {
         let Some(versions) = self.changes.watch_versions() else { return };

@@ -56,6 +56,8 @@ const NO_CLASS: u8 = u8::MAX;
 /// comes and goes, as in an idle queue, needs a page for its record and one for its bucket.
 const EMPTY_KEPT: usize = 2;
 const EMPTY_KEPT_RATIO: usize = 128;
+/// Most pages that an arena has used if its chunk is kept for the thread's next one.
+const SPARE_PAGES_MAX: usize = 8;
 /// Defragmentation does not start for fewer free bytes than this.
 const WASTE_BYTES_MIN: usize = if cfg!(test) { 2 } else { 4 } * PAGE_BYTES;
 /// Number of writes that do not check again after defragmentation was found not to be worthwhile. The check visits every
@@ -196,6 +198,20 @@ fn size_of_class(class: usize) -> usize {
 
 fn capacity_of_class(class: usize) -> usize {
     PAGE_BYTES / size_of_class(class)
+}
+
+thread_local! {
+    /// The chunk of a small arena that has been dropped. A scratch store lives for one command, and would otherwise spend more
+    /// time on mapping its memory than on its keys.
+    static SPARE: Cell<Option<Chunk>> = const { Cell::new(None) };
+}
+
+impl Drop for Arena {
+    fn drop(&mut self) {
+        if self.chunks.len() == 1 && self.pages.len() <= SPARE_PAGES_MAX {
+            _ = SPARE.try_with(|spare| spare.set(self.chunks.pop()));
+        }
+    }
 }
 
 impl Arena {
@@ -491,7 +507,7 @@ impl Arena {
             None if self.pages.len() == PAGES_MAX => return None,
             None => {
                 if self.pages.len() == self.chunks.len() * CHUNK_PAGES {
-                    self.chunks.push(Chunk::new());
+                    self.chunks.push(SPARE.try_with(Cell::take).ok().flatten().unwrap_or_else(Chunk::new));
                 }
                 self.pages.push(Page::EMPTY);
                 self.pages.len() - 1

@@ -78,6 +78,8 @@ pub struct Restorer {
     /// Bytes of an incomplete part from earlier pieces.
     rest: Vec<u8>,
     digest: u64,
+    /// The number of keys that were [taken](Self::take_keys).
+    taken: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,6 +105,7 @@ impl Store {
             parts: None,
             rest: Vec::new(),
             digest: 0,
+            taken: 0,
         }
     }
 }
@@ -149,6 +152,16 @@ impl Restorer {
         }
         self.rest = rest;
         Ok(())
+    }
+
+    /// Takes the keys that are complete so far, if they have at least `bytes_min`. The restored store will lack them.
+    pub fn take_keys(&mut self, bytes_min: u64) -> Option<Store> {
+        (self.store.logical_bytes() >= bytes_min).then(|| {
+            let mut empty = Store::new(self.store.first_slot(), self.store.last_slot());
+            empty.set_implied_tags(self.store.implied_tags());
+            self.taken += self.store.len();
+            core::mem::replace(&mut self.store, empty)
+        })
     }
 
     fn part_or_fail(&mut self, bytes: &[u8]) -> Result<Option<usize>, RestoreError> {
@@ -289,7 +302,8 @@ impl Restorer {
     fn end(&mut self, bytes: &[u8]) -> Result<Option<usize>, RestoreError> {
         let Some(end) = bytes.first_chunk::<END_BYTES>() else { return Ok(None) };
         let (keys, digest) = end[SLOT_BYTES..].split_at(8);
-        let is_same = keys == (self.store.len() as u64).to_le_bytes() && digest == self.digest.to_le_bytes();
+        let is_same = keys == ((self.taken + self.store.len()) as u64).to_le_bytes()
+            && digest == self.digest.to_le_bytes();
         if !is_same {
             return Err(RestoreError::Digest);
         }

@@ -64,6 +64,8 @@ pub(super) fn summarize(partitions: &[PartitionStatus], replicas: usize) -> Stri
         if under_replicated == 1 { "has fewer" } else { "have fewer" }
     );
     let led = match leaderless {
+        0 if count == 1 => "the one partition has a leader".to_owned(),
+        1 if count == 1 => "the one partition has no leader".to_owned(),
         0 => format!("all {count} partitions have a leader"),
         1 => format!("1 of {count} partitions has no leader"),
         _ => format!("{leaderless} of {count} partitions have no leader"),
@@ -71,6 +73,7 @@ pub(super) fn summarize(partitions: &[PartitionStatus], replicas: usize) -> Stri
     match (leaderless, under_replicated) {
         (0, 0) => format!("{led} and {replicas} of {}", counted(replicas as u64, "replica", "replicas")),
         (_, 0) => led,
+        _ if count == 1 => format!("{led}, but fewer than {replicas} of {replicas} replicas"),
         _ => format!("{led}, {lacking}"),
     }
 }

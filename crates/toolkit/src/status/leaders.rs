@@ -4,7 +4,8 @@ use ringfort_cluster::config::LEADERS_AUTO;
 use ringfort_cluster::meta::leaders::Succession;
 use ringfort_cluster::meta::load::BUSY_PERCENT;
 use ringfort_cluster::meta::partitions_named;
-use ringfort_ring::NodeId;
+use ringfort_ring::{NodeId, PartitionCount};
+use ringfort_wire::ClusterMap;
 use ringfort_wire::map::LeaderPreference;
 use serde::Serialize;
 
@@ -22,12 +23,30 @@ pub struct Leadership {
     pub sentences: Vec<String>,
 }
 
+/// Over what a cluster's keys are spread.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Spread {
+    OneSlot,
+    OnePartition,
+    Partitions,
+}
+
+impl Spread {
+    pub(super) fn of(map: &ClusterMap) -> Self {
+        match map.partitions {
+            _ if !map.implied_tags().is_sharded() => Self::OneSlot,
+            PartitionCount::ONE => Self::OnePartition,
+            _ => Self::Partitions,
+        }
+    }
+}
+
 impl Leadership {
     pub(super) fn new(
         preference: &LeaderPreference,
         succession: &Succession,
         nodes: &[NodeStatus],
-        is_sharded: bool,
+        spread: Spread,
     ) -> Self {
         let among = |ids: &[NodeId]| nodes.iter().filter(|node| ids.contains(&node.id)).collect::<Vec<_>>();
         let able: Vec<_> =
@@ -47,8 +66,7 @@ impl Leadership {
                 .get(1)
                 .map_or_else(String::new, |(next, _)| format!("; if it fails, {} takes over", named(next)));
             sentences.push(format!("{} {verb}{instead}{next}", named(first)));
-            sentences
-                .extend(advice(nodes, is_sharded, preference.name == LEADERS_AUTO).into_iter().flatten());
+            sentences.extend(advice(nodes, spread, preference.name == LEADERS_AUTO).into_iter().flatten());
         } else if succession.entries.is_empty() && preference.name == LEADERS_AUTO {
             sentences.push("spread, because there are more nodes than replicas".to_owned());
         }
@@ -83,20 +101,23 @@ fn can_lead(node: &NodeStatus) -> bool {
 }
 
 /// Names the busiest of the leading nodes and the cures, if it is too busy.
-fn advice(nodes: &[NodeStatus], is_sharded: bool, is_auto: bool) -> Option<[String; 2]> {
+fn advice(nodes: &[NodeStatus], spread: Spread, is_auto: bool) -> Option<[String; 2]> {
     let leading = nodes.iter().filter(|node| node.leaders > 0);
     let (percent, id) = leading.filter_map(|node| Some((node.busy_percent?, &node.id))).max()?;
     (percent > BUSY_PERCENT).then(|| {
         [
             format!("a worker of {id} was {percent} % busy in the last minute:"),
-            match is_sharded {
-                true if is_auto => {
+            match spread {
+                Spread::OnePartition => {
+                    "it executes all commands; set partitions = 16 to use the other workers and nodes, and see `ringfort plan`".to_owned()
+                }
+                Spread::Partitions if is_auto => {
                     "the leaders spread if that helps; otherwise use more proxies or --workers".to_owned()
                 }
-                true => {
+                Spread::Partitions => {
                     format!("let the leaders spread with leaders = \"auto\", or give {id} more --workers")
                 }
-                false => "with sharded = false, more nodes or workers do not help: move to a sharded cluster"
+                Spread::OneSlot => "with sharded = false, more nodes or workers do not help: move to a sharded cluster"
                     .to_owned(),
             },
         ]
@@ -116,7 +137,7 @@ mod tests {
             |node: &NodeStatus| NodeSpec { id: node.id.clone(), weight: 1, zone: format!("z{}", node.id) };
         let succession = Succession::new(name, replicas, &nodes.iter().map(spec).collect::<Vec<_>>());
         let preference = LeaderPreference { name: name.to_owned(), ..LeaderPreference::default() };
-        Leadership::new(&preference, &succession, &nodes, true).sentences
+        Leadership::new(&preference, &succession, &nodes, Spread::Partitions).sentences
     }
 
     #[test]
@@ -140,11 +161,16 @@ mod tests {
     }
 
     #[test]
-    fn only_a_sharded_cluster_is_advised_to_spread_its_leaders() {
+    fn the_advice_for_a_busy_worker_fits_how_the_keys_are_spread() {
         let mut nodes = crate::status::sample().nodes;
         nodes[0].busy_percent = Some(99);
-        for is_sharded in [true, false] {
-            assert_eq!(advice(&nodes, is_sharded, false).unwrap()[1].contains("spread"), is_sharded);
+        let cures = [
+            (Spread::Partitions, "spread"),
+            (Spread::OnePartition, "partitions = 16"),
+            (Spread::OneSlot, "move to"),
+        ];
+        for (spread, cure) in cures {
+            assert!(advice(&nodes, spread, false).unwrap()[1].contains(cure));
         }
     }
 }

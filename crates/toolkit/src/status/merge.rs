@@ -405,7 +405,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeReport>>) 
             map.leader_preference(),
             &succession,
             &nodes,
-            map.implied_tags().is_sharded(),
+            super::leaders::Spread::of(map),
         ),
         implied_tags: implied_tags::locate(map.implied_tags(), count, &partitions),
         meta_leader,

@@ -7,7 +7,9 @@ use parking_lot::Mutex;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::shard::backup::{Probe, is_cut};
 use ringfort_ordered::sort;
-use ringfort_ring::PartitionId;
+use ringfort_resp::ErrorClass;
+use ringfort_resp::reply::Value;
+use ringfort_ring::{PartitionCount, PartitionId};
 use ringfort_toolkit::access::cluster::{Cluster, name_of};
 use ringfort_toolkit::access::find::in_parallel;
 use ringfort_toolkit::process::pause;
@@ -23,6 +25,9 @@ const PAUSED_ROUNDS_MS: [u64; 12] = [0, 1, 1, 2, 4, 8, 16, 32, 64, 128, 128, 256
 /// Time between two questions whether a node has compacted its long logs, and the most questions.
 const COMPACTION_POLLS: (Duration, u32) = (Duration::from_millis(100), 100);
 
+/// Likewise while a snapshot is written: an hour in all.
+const SNAPSHOT_POLLS: (Duration, u32) = (Duration::from_millis(10), 360_000);
+
 /// The state of each partition that a backup shows.
 pub(crate) struct Cut {
     /// A random number that names the backup in requests.
@@ -31,6 +36,8 @@ pub(crate) struct Cut {
     pub(crate) probes: Vec<Probe>,
     /// The time before which all acknowledged writes are in the cut, in ms since 1970.
     pub(crate) at_ms: u64,
+    /// The node that writes a snapshot exactly at the cut. The keys can then be read in pieces, with little memory.
+    pub(super) snapshot_node: Option<MapNode>,
 }
 
 /// A node and the partitions that it leads.
@@ -49,17 +56,33 @@ impl Cut {
         let backup = getrandom::u64().map_err(|error| anyhow::anyhow!("no random number: {error}"))?;
         let at_ms = SystemClock.now().wall_ms;
         let leaders = connect_to_leaders(cluster)?;
-        // Without transactions over several slots two rounds suffice, and nobody waits.
-        let (first, second) = (probe_all(&leaders, Request::Probe)?, probe_all(&leaders, Request::Probe)?);
+        let first = probe_all(&leaders, Request::Probe)?;
+        // Every state of an only partition is a cut.
+        if let ([leader], [probe]) = (&leaders[..], &first[..])
+            && let Some(probe) = leader.begin_snapshot(probe)?
+        {
+            return Ok(Self { backup, probes: vec![probe], at_ms, snapshot_node: Some(leader.node.clone()) });
+        }
+        // Without distributed transactions two rounds suffice, and nobody waits.
+        let second = probe_all(&leaders, Request::Probe)?;
         if is_cut(&first, &second) {
-            return Ok(Self { backup, probes: second, at_ms });
+            return Ok(Self { backup, probes: second, at_ms, snapshot_node: None });
         }
         let probes = probe_with_pause(&leaders, second);
         // A leader that this does not reach ends its pause by itself.
         in_parallel(&leaders, |leader| {
             leader.connection.lock().exchange(&leader.requests(Request::Resume)).is_ok()
         });
-        Ok(Self { backup, probes: probes?, at_ms })
+        Ok(Self { backup, probes: probes?, at_ms, snapshot_node: None })
+    }
+
+    /// Waits until the snapshot at the cut is complete, if there is to be one, and pins it. After a failure the cut may still be
+    /// pinned on other replicas.
+    pub(super) fn await_snapshot(&self, splits: u8) {
+        if let Some(mut node) = self.snapshot_node.as_ref().and_then(|node| Node::connect(node, splits).ok())
+        {
+            let _ = ask_after_snapshot(&mut node, self.pin(PartitionId(0)));
+        }
     }
 
     /// The request that pins a partition at this cut.
@@ -141,7 +164,26 @@ fn probe_all(leaders: &[Leader<'_>], request: Request) -> anyhow::Result<Vec<Pro
     Ok(probes.into_iter().map(|(_, probe)| probe).collect())
 }
 
+/// Repeats a request for as long as the node is busy with a snapshot, whose time follows the data.
+fn ask_after_snapshot(node: &mut Node, request: (PartitionId, Request)) -> anyhow::Result<Value> {
+    for _ in 0..SNAPSHOT_POLLS.1 {
+        let reply = node.exchange(&[request])?.pop().context("no reply")?;
+        if ErrorClass::of_value(&reply) != Some(ErrorClass::TryAgain) {
+            return Ok(reply);
+        }
+        pause(SNAPSHOT_POLLS.0);
+    }
+    anyhow::bail!("a snapshot does not finish: see `ringfort status`")
+}
+
 impl Leader<'_> {
+    /// Has an only partition begin a snapshot at `probe` or later, and returns its state. `None` if the node cannot, as on a full disk.
+    fn begin_snapshot(&self, probe: &Probe) -> anyhow::Result<Option<Probe>> {
+        let reply = ask_after_snapshot(&mut self.connection.lock(), (PartitionId(0), Request::Snapshot));
+        let begun = Probe::of_reply(&reply.with_context(|| name_of(self.node))?);
+        Ok(begun.filter(|begun| begun.incarnation == probe.incarnation && begun.index >= probe.index))
+    }
+
     fn requests(&self, request: Request) -> Vec<(PartitionId, Request)> {
         self.partitions.iter().map(|partition| (*partition, request)).collect()
     }
@@ -150,6 +192,10 @@ impl Leader<'_> {
 /// Has all replicas compact the logs that are much longer than their data, and waits a while for that. This only saves
 /// time later, so failures are ignored.
 pub(crate) fn shorten_logs(cluster: &Cluster) {
+    // The cut of an only partition has a snapshot of its own.
+    if cluster.map.partitions == PartitionCount::ONE {
+        return;
+    }
     in_parallel(&cluster.answering().collect::<Vec<_>>(), |node| {
         let mut connection = Node::connect(node, cluster.map.splits()).ok()?;
         let mut long: Vec<_> =

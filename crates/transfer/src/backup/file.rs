@@ -67,6 +67,11 @@ impl RdbFile {
         Ok(Self { out, name, is_stdout, save: None, paths })
     }
 
+    /// Whether what has been written can be dropped, unlike in a stream.
+    pub(super) fn can_start_again(&self) -> bool {
+        self.paths.is_some()
+    }
+
     /// Writes the end and the checksum, syncs the file and gives it its name. Returns its size.
     ///
     /// # Errors

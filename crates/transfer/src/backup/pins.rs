@@ -54,6 +54,7 @@ impl Pins {
             |node: &MapNode| cluster.partitions_on(node).into_iter().map(|p| cut.pin(p)).collect::<Vec<_>>();
         let nodes: Vec<_> = cluster.answering().collect();
         let splits = cluster.map.splits();
+        cut.await_snapshot(splits);
         let answers = in_parallel(&nodes, |node| pin_first(node, splits, requests(node)));
         // Start the threads before any refusal is reported, because they also release what has been pinned.
         let mut pins = Self { released: Arc::default(), threads: Vec::new() };

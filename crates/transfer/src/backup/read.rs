@@ -23,7 +23,15 @@ use super::pins::Pins;
 /// the size from which a node paces its replies.
 const PIECES_IN_FLIGHT: u64 = 6;
 
-/// Rebuilds one partition after the other, passes it to `take`, and releases its pins.
+/// A node has failed after some keys of its snapshot were passed on. The other replicas have them in another order.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}; the keys came from its snapshot, so no other replica can continue")]
+pub(super) struct Interrupted(String);
+
+/// Receives a partition, or a piece of one.
+type Take<'a> = dyn FnMut(&PartitionMachine) -> anyhow::Result<()> + 'a;
+
+/// Rebuilds one partition after the other, passes it to `take`, and releases its pins. An only partition comes in pieces.
 ///
 /// # Errors
 /// No replica of a partition can be read, a database is incomplete, or `take` fails.
@@ -36,10 +44,10 @@ pub(crate) fn each_partition(
 ) -> anyhow::Result<()> {
     let mut reader =
         Reader { cluster, cut, progress, connections: Pool::new(usize::MAX), failures: OrderedMap::new() };
+    let take = &mut |machine: &PartitionMachine| check_complete(machine).and_then(|()| take(machine));
     for partition in cluster.map.partitions.iter() {
-        let machine = reader.read(partition)?;
+        let machine = reader.read(partition, take)?;
         pins.release_through(partition);
-        check_complete(&machine)?;
         take(&machine)?;
     }
     Ok(())
@@ -67,11 +75,11 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Returns a partition as it was at the cut.
+    /// Returns a partition as it was at the cut, without the pieces that `take` has got.
     ///
     /// # Errors
     /// No replica has delivered it for a minute, or it is lost.
-    fn read(&mut self, partition: PartitionId) -> anyhow::Result<PartitionMachine> {
+    fn read(&mut self, partition: PartitionId, take: &mut Take<'_>) -> anyhow::Result<PartitionMachine> {
         let (cluster, mut retry) = (self.cluster, RETRY);
         let leader = cluster.leader_of(partition).map(|node| &node.id);
         loop {
@@ -80,9 +88,19 @@ impl<'a> Reader<'a> {
             sort::by_key(&mut nodes, |node| (self.failures.get(&node.id).copied(), Some(&node.id) != leader));
             let mut errors = Vec::new();
             for node in nodes {
-                match self.read_from(node, partition) {
-                    Ok(machine) => return Ok(machine),
-                    Err(error) => errors.push(self.note_failure(node, partition, &error)),
+                // Whether `take` has accepted the last piece; `None` before the first.
+                let mut is_accepted = None;
+                let take = &mut |piece: &PartitionMachine| {
+                    let result = take(piece);
+                    is_accepted = Some(result.is_ok());
+                    result
+                };
+                match (self.read_from(node, partition, take), is_accepted) {
+                    (Err(error), None) => errors.push(self.note_failure(node, partition, &error)),
+                    (Err(error), Some(true)) => {
+                        anyhow::bail!(Interrupted(format!("{}: {error:#}", name_of(node))))
+                    }
+                    (result, _) => return result,
                 }
             }
             let incarnation = self.cut.probes[usize::from(partition.0)].incarnation;
@@ -106,7 +124,13 @@ impl<'a> Reader<'a> {
         text
     }
 
-    fn read_from(&mut self, node: &'a MapNode, partition: PartitionId) -> anyhow::Result<PartitionMachine> {
+    fn read_from(
+        &mut self,
+        node: &'a MapNode,
+        partition: PartitionId,
+        take: &mut Take<'_>,
+    ) -> anyhow::Result<PartitionMachine> {
+        let probe = &self.cut.probes[usize::from(partition.0)];
         let splits = self.cluster.map.splits();
         // After an error the connection is dropped, since replies may still be on their way.
         let mut connection =
@@ -133,6 +157,9 @@ impl<'a> Reader<'a> {
                 connection.send(&[piece(next)])?;
             }
             replay.push(data).map_err(unusable)?;
+            if let Some(piece) = self.cut.snapshot_node.as_ref().and_then(|_| replay.take_piece(probe)) {
+                take(&piece)?;
+            }
             if is_last {
                 break;
             }
@@ -140,6 +167,6 @@ impl<'a> Reader<'a> {
         // These pieces lie beyond the end.
         (1..PIECES_IN_FLIGHT).try_for_each(|_| connection.receive().map(drop))?;
         self.connections.put(address_of(node), connection);
-        replay.finish(&self.cut.probes[usize::from(partition.0)]).map_err(unusable)
+        replay.finish(probe).map_err(unusable)
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! | kind | first field | second field |
 //! | --- | --- | --- |
-//! | 5 | the [`Sequence`] in which the partition must sequence number the run once it has ended (2) | empty, or 1 if the session has further messages |
+//! | 5 | a [`Sequence`] in which the partition must number the run once it has ended (2) | empty, or 1 if the session has further messages |
 //! | 6 | the run's sequence numbers | empty |
 //! | 7 | the slot (2) of an undeclared key that a script has read; empty if there were too many to list | the key |
 //! | 8 | the command (2) and the database (1) of a flush or a swap that a script has called | the time of the run, ms (8) |
@@ -12,6 +12,7 @@ use super::{entries, publications, split, wrap};
 use crate::frame::put_bytes;
 use crate::hub::channel_class;
 use crate::sequence_numbers::Sequence;
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::{Command, Rules};
 use ringfort_ring::Slot;
 
@@ -63,12 +64,26 @@ pub fn put_sequence(list: &mut Vec<u8>, sequence: Sequence, has_more: bool) {
     put(list, SEQUENCE, &sequence.0.to_le_bytes(), if has_more { &[1] } else { &[] });
 }
 
-/// The sequence in which the partition must sequence number the run, if any. An EXEC and each of its scripts may ask for one.
-pub fn sequence(list: &[u8]) -> Option<Sequence> {
+/// Asks for a number in each of a run's further `slots`, if the run has messages that keep an order.
+pub fn put_further_sequences(list: &mut Vec<u8>, slots: impl Iterator<Item = u16>) {
+    if asked_sequences(list).any(Sequence::is_ordered) {
+        slots.for_each(|slot| put_sequence(list, Sequence(slot), false));
+    }
+}
+
+/// The sequences in which the partition must number the run. An EXEC and each of its scripts may ask for some.
+pub fn sequences(list: &[u8]) -> Vec<Sequence> {
+    let ordered: OrderedSet<_> = asked_sequences(list).filter(|sequence| sequence.is_ordered()).collect();
+    match ordered.is_empty() {
+        // One number is enough to notice the loss of messages that keep no order.
+        true => asked_sequences(list).take(1).collect(),
+        false => ordered.into_iter().collect(),
+    }
+}
+
+fn asked_sequences(list: &[u8]) -> impl Iterator<Item = Sequence> {
     let asked = entries(list).filter(|(kind, ..)| *kind == SEQUENCE);
-    let sequences =
-        asked.filter_map(|(_, bytes, _)| Some(Sequence(u16::from_le_bytes(*bytes.first_chunk()?))));
-    sequences.min_by_key(|sequence| !sequence.is_ordered())
+    asked.filter_map(|(_, bytes, _)| Some(Sequence(u16::from_le_bytes(*bytes.first_chunk()?))))
 }
 
 /// The set of the [classes](channel_class) of the channels to which the run may publish, as bits.

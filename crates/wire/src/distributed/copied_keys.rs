@@ -1,11 +1,11 @@
 //! The internal commands with which a transaction executes a command whose keys lie in several holds.
 //!
 //! The command runs where one of its keys is, and copies of the other keys travel there as *copied keys*. All three commands
-//! are sent in a `Try`, and only `Put` becomes a write of the `Run`.
+//! are sent in a `Try`, and only `Put` becomes a write of the `Run`. A proxy also sends `Export` as a plain read.
 //!
 //! | command | arguments | reply |
 //! | --- | --- | --- |
-//! | `Export` | key | the key's record as a bulk string, or nil. An error that starts with `CROSSSLOT` if it is too large |
+//! | `Export` | key; from level 11 on, optionally the most bytes of its record (2 bytes) | the key's record as a bulk string, or nil. An error that starts with `CROSSSLOT` if it is too large |
 //! | `WithCopiedKeys` | the encoded command; then for each copied key its database (1 byte), its key, and its record, which is empty if the key does not exist | an array: the command's reply as a bulk string; then for each key that the command would change, copied key or not, its database as an integer, its key and its change. An error that starts with `CROSSSLOT` if the changes are too large |
 //! | `Put` | key, change | OK |
 //!

@@ -14,8 +14,15 @@ use ringfort_ordered::OrderedSet;
 use ringfort_ring::{NodeId, PartitionCount, PartitionId};
 use serde::{Deserialize, Serialize};
 
-/// The most children that one split gives a partition.
+/// The most children that one split gives a partition that has siblings.
 pub const FACTOR_MAX: u16 = 4;
+/// The most children that a split gives an only partition, which has as many stripes as 16 partitions together.
+pub const FIRST_FACTOR_MAX: u16 = PartitionCount::FEW.get() * FACTOR_MAX;
+
+/// The most children that one split gives each of so many partitions.
+pub const fn factor_max(count: PartitionCount) -> u16 {
+    if count.get() == 1 { FIRST_FACTOR_MAX } else { FACTOR_MAX }
+}
 
 /// The answer to a request for a parent that has not executed it, and never will. No client sees it.
 pub const NOT_EXECUTED: &[u8] = b"-TRYAGAIN the partition has split, and has not executed the command\r\n";
@@ -31,7 +38,7 @@ pub const fn first_index(incarnation: u32) -> u64 {
     (incarnation.saturating_sub(1) as u64) << INCARNATION_SHIFT
 }
 
-/// A group id needs 11 bits, and a cluster splits at most six times.
+/// A group id needs 11 bits, and a cluster splits at most seven times.
 const SPLITS_SHIFT: u32 = 13;
 
 /// Names the count that a partition number or group id refers to, by the number of splits in its top three bits.
@@ -146,7 +153,7 @@ pub struct Parents {
 /// The splits of a cluster. Only the meta group changes them.
 ///
 /// # Invariants
-/// - `former_counts`, the map's count and `announced` ascend, each by a factor of at most [`FACTOR_MAX`].
+/// - `former_counts`, the map's count and `announced` ascend, each by at most its [`factor_max`].
 /// - `parents` has the last of `former_counts`, and is `None` while an attempt is open.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SplitState {
@@ -232,7 +239,7 @@ impl ClusterMap {
 
 /// Whether one split leads from the count `old` to `new`.
 pub const fn is_one_split(old: PartitionCount, new: PartitionCount) -> bool {
-    new.get() > old.get() && new.get() <= old.get() * FACTOR_MAX
+    new.get() > old.get() && new.get() <= old.get() * factor_max(old)
 }
 
 #[cfg(test)]

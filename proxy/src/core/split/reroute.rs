@@ -17,11 +17,13 @@ pub(in crate::core) struct Rerouter<'a> {
     gatherings: &'a mut Slab<Gathering>,
     /// The client of each further part into which an accepted write was divided.
     pub(super) further_accepted: Vec<u64>,
+    /// The atomic commands, which must now be distributed transactions.
+    pub(super) atomic: Vec<(Origin, Vec<u8>)>,
 }
 
 impl<'a> Rerouter<'a> {
     pub(super) fn new(gatherings: &'a mut Slab<Gathering>) -> Self {
-        Self { gatherings, further_accepted: Vec::new() }
+        Self { gatherings, further_accepted: Vec::new(), atomic: Vec::new() }
     }
 
     /// Returns the calls that take the place of one, each for one of `children`.
@@ -35,6 +37,10 @@ impl<'a> Rerouter<'a> {
         match origin {
             // The coordinator has ended the step's attempt.
             Origin::Step(_) => Vec::new(),
+            Origin::Whole { is_atomic: true, .. } => {
+                self.atomic.push((origin, body));
+                Vec::new()
+            }
             Origin::Whole { slots: Slots::None, .. } => vec![(children.start, origin, body)],
             Origin::Whole { slots: Slots::One(slot), .. } => vec![(map.partitions.of(slot).0, origin, body)],
             _ => self.divide_by_arguments(map, children, origin, body),
@@ -52,6 +58,13 @@ impl<'a> Rerouter<'a> {
         let owned = OwnedCommand::decode(map.implied_tags(), body.clone(), Ticket::default())
             .expect("a lane holds only commands that this proxy has encoded");
         let command = &owned.command();
+        // The client has its error, and only what could have been split in the first place is worth sending on.
+        if origin == Origin::Abandoned
+            && !matches!(command.slots, Slots::One(_))
+            && command.spec.scope != Scope::Split
+        {
+            return Vec::new();
+        }
         let (join, parts): (_, Vec<_>) = match route_of(command, map) {
             Route::One(child) => return vec![(child.0, origin, body)],
             Route::All => {

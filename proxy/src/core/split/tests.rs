@@ -49,6 +49,13 @@ impl Bench {
         bench
     }
 
+    fn newest() -> Self {
+        let mut bench = Self::new();
+        bench.map.feature_level = level::NEWEST;
+        bench.send_map();
+        bench
+    }
+
     /// A [`PAIR`] whose `Commit` is unanswered.
     fn committing() -> Self {
         let mut bench = Self::new();
@@ -230,6 +237,57 @@ fn an_accepted_write_goes_on_to_the_children() {
     assert_eq!(bench.answer("MSet 0/0", NEVER), "MSet 1/0, MSet 1/1, Get 1/1");
     for (request, left) in [("MSet 1/0", 1), ("MSet 1/1", 0)] {
         assert_eq!((bench.done(request, "+OK").as_str(), bench.proxy.unconfirmed_writes()), ("", left));
+    }
+}
+
+#[test]
+fn no_split_divides_an_operation() {
+    for (commands, request) in
+        [("MSET @0 a @1 b", "MSet 0/0"), ("RENAME @0 @1", "Rename 0/0"), ("INCR @0;INCR @1", "Exec 0/0")]
+    {
+        for is_executed in [true, false] {
+            let mut bench = Bench::newest();
+            assert_eq!([bench.send(commands), bench.split()], [request; 2]);
+            if is_executed {
+                assert!(
+                    bench
+                        .done(request, if request == "Exec 0/0" { "*2 +OK +OK" } else { "+OK" })
+                        .starts_with("+OK")
+                );
+            } else {
+                let steps = bench.answer(request, NEVER);
+                assert!(
+                    steps.starts_with("Hold 1/0") || steps.starts_with("Share 1/0"),
+                    "{commands}: {steps}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_read_of_several_slots_that_meets_a_hold_goes_through_the_log() {
+    let mut bench = Bench::newest();
+    assert_eq!(bench.send("SINTER @0 @1"), "SInter 0/0");
+    assert_eq!(bench.answer("SInter 0/0", Status::Done(ringfort_wire::request::NEEDS_LOG)), "SInter 0/0");
+    assert_eq!([bench.split(), bench.done("SInter 0/0", "*0")], ["SInter 0/0", "*0"]);
+}
+
+#[test]
+fn sets_of_several_partitions_are_read_from_copies_only_if_all_are_quiet() {
+    let versioned = |changed, reply: &str| {
+        let mut out = Vec::new();
+        ringfort_wire::Version { changed, index: 5 }.put(&mut out);
+        [&out, reply.as_bytes(), b"\r\n"].concat()
+    };
+    for (last, next) in
+        [(versioned(0, "$-1"), "*0"), (versioned(5, "$-1"), "Hold"), (versioned(0, "-CROSSSLOT"), "Hold")]
+    {
+        let mut bench = Bench::newest();
+        assert_eq!(bench.send("SUNION @0 @3"), "Export 0/0, Export 0/1");
+        assert_eq!(bench.answer("Export 0/0", Status::Done(&versioned(0, "$-1"))), "");
+        let shown = bench.answer("Export 0/1", Status::Done(&last));
+        assert!(shown.starts_with(next), "{shown}");
     }
 }
 

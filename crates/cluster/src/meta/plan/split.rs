@@ -8,21 +8,23 @@ use ringfort_ordered::{OrderedMap, sort};
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::LeaderPreference;
-use ringfort_wire::map::split::{FACTOR_MAX, SplitAttempt};
+use ringfort_wire::map::split::{SplitAttempt, factor_max};
 use serde::{Deserialize, Serialize};
 
 /// With fewer partitions per node than this, nodes get noticeably uneven shares.
 const PARTITIONS_PER_NODE: u64 = 8;
-/// With fewer partitions per worker than this, some workers have much more to do than others.
-const PARTITIONS_PER_WORKER: u64 = 4;
-/// A larger partition takes over half a minute to move at the default rate, and a backup needs twice its size in memory.
-const PARTITION_BYTES_MAX: u64 = 2 << 30;
+/// A larger partition takes over half a minute to move at the default rate.
+pub const PARTITION_BYTES_MAX: u64 = 2 << 30;
 
 /// The most data for each worker that is quickly read from the files, as a split beyond the stripes does while clients wait.
 const REREAD_BYTES_MAX: u64 = 64 << 20;
 
 /// A partition that exceeds the others by less is not looked at for a hash tag.
 const TAG_BYTES_MIN: u64 = 1 << 20;
+
+const LEAVING_ONE: &str = "the one partition splits for good: a pipeline, command or script whose keys then lie in several \
+    partitions takes two or three commits in place of one, which about halves the rate of pipelined writes on these nodes; \
+    and RENAME, SUNIONSTORE and their kind then copy at most 32 MiB between keys without a common hash tag";
 
 /// What a node can give to a split.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,22 +84,39 @@ impl Demand {
     fn needs(&self) -> [(u64, u64, &'static str); 3] {
         [
             (self.nodes * PARTITIONS_PER_NODE, self.nodes, "nodes"),
-            (self.workers * PARTITIONS_PER_WORKER, self.workers, "workers"),
+            // The placement spreads a node's partitions over its workers. More would only make pipelines dearer.
+            (self.workers, self.workers, "workers"),
             (self.bytes.div_ceil(PARTITION_BYTES_MAX), self.bytes.div_ceil(1 << 30), "GiB"),
         ]
     }
 
-    /// The fewest partitions that are enough, or the most that a cluster can have.
-    pub fn enough(&self) -> PartitionCount {
-        let most = self.needs().into_iter().fold(PartitionCount::MIN.get().into(), |most, it| it.0.max(most));
+    /// Whether one partition is enough. Every node then holds every key and one node leads, so more would only use more cores, and
+    /// would turn most pipelines into distributed transactions.
+    pub fn is_met_by_one(&self) -> bool {
+        self.nodes <= 1 && self.bytes <= PARTITION_BYTES_MAX
+    }
+
+    /// The fewest partitions that are enough for a cluster that has `count`, or the most that it can have.
+    pub fn enough(&self, count: PartitionCount) -> PartitionCount {
+        if count == PartitionCount::ONE && self.is_met_by_one() {
+            return count;
+        }
+        let most = self.needs().into_iter().fold(PartitionCount::FEW.get().into(), |most, it| it.0.max(most));
         let count = u16::try_from(most).ok().and_then(u16::checked_next_power_of_two);
         count.and_then(PartitionCount::new).unwrap_or(PartitionCount::MAX)
     }
 
     /// The reasons why `count` partitions are too few.
     pub fn shortages(&self, count: PartitionCount) -> Vec<Shortage> {
+        let advised = Some(self.enough(count).get()).filter(|enough| *enough > count.get());
         let count = count.get();
-        let advised = Some(self.enough().get()).filter(|enough| *enough > count);
+        if count == 1 {
+            let [(_, nodes, _), _, (_, gib, _)] = self.needs();
+            let why =
+                if nodes > 1 { format!("to share among {nodes} nodes") } else { format!("for {gib} GiB") };
+            let sentence = format!("one partition is too few {why}");
+            return Vec::from_iter(advised.map(|_| Shortage { sentence, advised }));
+        }
         let unmet = self.needs().into_iter().filter(|(needed, ..)| *needed > u64::from(count));
         let sentences =
             unmet.map(|(_, amount, unit)| format!("{count} partitions are few for {amount} {unit}"));
@@ -112,7 +131,9 @@ fn median(mut sizes: Vec<u64>) -> u64 {
 
 /// The count that the next split on the way to `wanted` makes.
 pub fn next_count(now: PartitionCount, wanted: PartitionCount) -> PartitionCount {
-    PartitionCount::new(now.get() * FACTOR_MAX).filter(|most| most.get() < wanted.get()).unwrap_or(wanted)
+    PartitionCount::new(now.get() * factor_max(now))
+        .filter(|most| most.get() < wanted.get())
+        .unwrap_or(wanted)
 }
 
 /// The partitions that `"auto"` means for `wanted`: enough, as far as clients do not notice the split.
@@ -124,8 +145,10 @@ pub fn auto_count(
     rooms: &OrderedMap<NodeId, SplitRoom>,
 ) -> PartitionCount {
     let succession = Succession::new(&preference.name, wanted.replicas, &wanted.specs());
-    let (now, enough) = (map.partitions.get(), Demand::of(wanted, &succession, observed).enough().get());
-    let factors = slow_nodes(map, observed, rooms).map(|(_, room)| room.factor_max.min(FACTOR_MAX));
+    let (now, enough) =
+        (map.partitions.get(), Demand::of(wanted, &succession, observed).enough(map.partitions).get());
+    let factors =
+        slow_nodes(map, observed, rooms).map(|(_, room)| room.factor_max.min(factor_max(map.partitions)));
     let count = factors.map(|factor| now * factor).fold(enough, u16::min).max(now);
     PartitionCount::new(count).filter(|_| map.implied_tags().is_sharded()).unwrap_or(map.partitions)
 }
@@ -188,13 +211,17 @@ pub fn plan_split(
     let mut plan = plan_change(&divided, wanted, preference, &children)?;
     plan.epoch = map.epoch;
     // The ring may place the children of an earlier split before the next one.
-    plan.is_provisional = factor > FACTOR_MAX || observed.partitions.iter().any(|group| tagged(group) != 0);
+    plan.is_provisional =
+        factor > factor_max(map.partitions) || observed.partitions.iter().any(|group| tagged(group) != 0);
     let (from, to) = (Some(old.to_string()), Some(new.to_string()));
     plan.changes.insert(0, Difference { node: None, key: "partitions", from, to });
     let slow = slow_nodes(map, observed, rooms).filter(|(_, room)| room.factor_max < factor);
     if let Some(nodes) = listed(slow.map(|(id, _)| id)) {
         let text = "must read their data from disk for so large a split, and clients wait meanwhile";
         plan.warnings.insert(0, format!("{nodes} {text}; \"auto\" splits only as far as nobody waits"));
+    }
+    if map.partitions == PartitionCount::ONE {
+        plan.warnings.insert(0, LEAVING_ONE.to_owned());
     }
     if !wanted.are_partitions_auto {
         plan.warnings.insert(0, "a split cannot be undone, not by `ringfort abort` either".to_owned());
@@ -327,11 +354,23 @@ mod tests {
     }
 
     #[test]
+    fn one_partition_is_enough_for_one_leading_node_and_little_data() {
+        for (nodes, workers, gib, enough) in
+            [(1, 64, 2, 1), (1, 4, 3, 16), (1, 24, 3, 32), (3, 3, 0, 32), (4, 4, 0, 32)]
+        {
+            let demand = Demand { nodes, workers, bytes: gib << 30 };
+            assert_eq!(demand.enough(PartitionCount::ONE).get(), enough);
+            assert_eq!(demand.shortages(PartitionCount::ONE).is_empty(), enough == 1);
+        }
+    }
+
+    #[test]
     fn the_advice_is_the_smallest_split_that_is_enough() {
         for (count, nodes, workers, gib, expected) in [
             (16, 2, 4, 2, None),
             (16, 4, 4, 0, Some(("4 nodes", Some(32)))),
-            (16, 1, 9, 0, Some(("9 workers", Some(64)))),
+            (16, 1, 16, 0, None),
+            (16, 1, 33, 0, Some(("33 workers", Some(64)))),
             (16, 1, 1, 30, Some(("480 GiB", Some(256)))),
             (512, 200, 1, 0, Some(("200 nodes", Some(1024)))),
             (1024, 200, 1, 0, Some(("200 nodes", None))),

@@ -378,13 +378,13 @@ fn warnings_name_what_is_too_small_or_missing() {
     observed.partitions[5].leader = None;
     observed.meta.leader = None;
     for node in observed.nodes.values_mut() {
-        *node = ObservedNode { is_up: true, workers: Some(8), memory_bytes: Some(100 << 20) };
+        *node = ObservedNode { is_up: true, workers: Some(24), memory_bytes: Some(100 << 20) };
     }
     observed.nodes.insert(id(9), ObservedNode::default());
     let warnings = plan_change(&map, &wanted, map.leader_preference(), &observed).unwrap().warnings;
     for part in [
         "64 partitions are few for 9 nodes",
-        "64 partitions are few for 24 workers",
+        "64 partitions are few for 72 workers",
         "memory may not be enough: n1, n2, n3, n4, n5, n6, n7, n8, n9 may need",
         "n9 does not answer: 9 replicas that it is to receive wait for it",
         "the meta group has no leader",
@@ -439,7 +439,7 @@ fn time_is_that_of_the_node_with_most_to_do() {
     let plan = plan_change(&map, &three, map.leader_preference(), &observe(&map, 1, 64 << 20)).unwrap();
     let most = plan.nodes.iter().map(|node| node.receives + node.sends).max().unwrap();
     assert_eq!(plan.nodes.iter().map(|node| node.sends).sum::<usize>(), plan.replicas_moved);
-    assert!((40..=44).contains(&most), "{:?}", plan.nodes);
+    assert!((38..=50).contains(&most), "{:?}", plan.nodes);
     let leave = plan.nodes.iter().filter(|node| node.change == NodeChange::Removed);
     assert!(leave.clone().count() == 2 && leave.clone().all(|node| node.sends > 10), "{:?}", plan.nodes);
 }

@@ -54,12 +54,7 @@ pub fn is_cut(first: &[Probe], second: &[Probe]) -> bool {
 impl Probe {
     /// Appends the reply to a probe of `machine`, which has applied the entries up to `index`.
     #[cold]
-    pub(in crate::shard) fn write(
-        machine: &PartitionMachine,
-        incarnation: u32,
-        index: u64,
-        out: &mut Vec<u8>,
-    ) {
+    pub(crate) fn write(machine: &PartitionMachine, incarnation: u32, index: u64, out: &mut Vec<u8>) {
         let (store, reply) = (machine.store(), &mut ReplyWriter::new(out, Protocol::Resp2));
         let (keys, has_expiring_fields) = (store.len() as u64, store.has_expiring_fields().into());
         reply.array(10);

@@ -14,6 +14,9 @@ use ringfort_wire::request::Status;
 /// Steps of freeing deleted keys for each piece, which a replica would take between its turns.
 pub(super) const RECLAIM_STEPS: usize = 64;
 
+/// The logical bytes of a piece of a partition.
+const PIECE_BYTES: u64 = 2 << 20;
+
 /// Builds a partition from the bytes that `RINGFORT BACKUP READ` returns.
 #[derive(Debug)]
 pub struct Replay {
@@ -21,6 +24,8 @@ pub struct Replay {
     /// `Some` until the snapshot has ended.
     restorer: Option<MachineRestorer>,
     machine: PartitionMachine,
+    /// The number of keys in the [pieces](Self::take_piece).
+    taken_keys: u64,
 }
 
 impl Replay {
@@ -36,7 +41,7 @@ impl Replay {
         let (first, last) = count.slots(partition);
         let machine = PartitionMachine::new(first.0, last.0).with_implied_tags(tags);
         let decoder = PinnedDecoder::new(stored_id(GroupId::of(partition).0, splits), snapshot_bytes);
-        Self { decoder, restorer: (snapshot_bytes != 0).then(|| machine.restorer()), machine }
+        Self { decoder, restorer: (snapshot_bytes != 0).then(|| machine.restorer()), machine, taken_keys: 0 }
     }
 
     /// Consumes the next bytes, which may be split anywhere.
@@ -44,7 +49,7 @@ impl Replay {
     /// # Errors
     /// The bytes are damaged, or were written by a version that this one does not know.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), ReplayError> {
-        let Self { decoder, restorer, machine } = self;
+        let Self { decoder, restorer, machine, .. } = self;
         machine.reclaim(RECLAIM_STEPS);
         let mut turns = Turns::new(usize::MAX);
         let decoded = decoder.push(bytes, |part| match part {
@@ -69,12 +74,20 @@ impl Replay {
         })
     }
 
-    /// Returns the partition's state at the index of `cut`.
+    /// Takes the keys that have arrived, if they are many, and no entry will have to be applied to them.
+    pub fn take_piece(&mut self, cut: &Probe) -> Option<PartitionMachine> {
+        let is_final = self.decoder.snapshot_index() == Some(cut.index);
+        let piece = self.restorer.as_mut().filter(|_| is_final)?.take_keys(PIECE_BYTES)?;
+        self.taken_keys += piece.store().len() as u64;
+        Some(piece)
+    }
+
+    /// Returns the partition's state at the index of `cut`, without the keys that were taken.
     ///
     /// # Errors
     /// The bytes have led to another state than the leader has reported.
     pub fn finish(self, cut: &Probe) -> Result<PartitionMachine, ReplayError> {
-        let keys = self.machine.store().len() as u64;
+        let keys = self.taken_keys + self.machine.store().len() as u64;
         match self.decoder.index() {
             Some(index) if (index, keys) == (cut.index, cut.keys) => Ok(self.machine),
             Some(index) => {

@@ -84,6 +84,11 @@ impl AwaitedKeys {
         self.reservations.keys().copied()
     }
 
+    /// The slot of each reserved key.
+    pub(super) fn reserved_slots(&self) -> impl Iterator<Item = u16> {
+        self.reserved_names.iter().map(|(name, _)| name.slot())
+    }
+
     pub(crate) fn mark(&self, id: KeyId) -> Option<Mark> {
         self.marks.get(&id).copied()
     }

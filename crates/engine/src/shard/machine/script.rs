@@ -13,9 +13,11 @@ mod cross_slot;
 mod effects;
 mod exhausted;
 pub(crate) mod libraries;
+mod other_slots;
 mod run;
 
 pub(super) use calls::Keyspace;
+pub(super) use other_slots::OtherSlots;
 pub(crate) use run::Running;
 pub(super) use run::Suspended;
 
@@ -29,6 +31,7 @@ use exhausted::{BUDGET_DIVISOR, Exhausted, ScriptId};
 use libraries::Libraries;
 use parking_lot::Mutex;
 use ringfort_lua::{Engine, Flags, Input, Limits, Pool, Script};
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::{Command, Protocol, ReplyWriter, Rules};
 use ringfort_ring::unsharded_slot;
 use ringfort_session::script_client::{self, NOT_READ_ONLY, STEPS_PER_UNIT, ScriptClient, ScriptPermissions};
@@ -111,7 +114,7 @@ struct ScriptContext {
     /// Steps per slice.
     steps: usize,
     rules: Rules,
-    /// The slot to which the script is confined, at first that of its transaction. `None` while it is not known.
+    /// The script's first slot, at first that of its transaction. `None` while it is not known.
     slot: Option<u16>,
     /// Whether memory was full when the script, or its transaction, started.
     is_full: bool,
@@ -124,8 +127,10 @@ struct ScriptContext {
     first_slot: FirstSlot,
     /// In a dry run, the last answer of TIME to an earlier script of the transaction, or 0. Otherwise `None`.
     dry_time_us: Option<u64>,
-    /// Whether the script [crosses slots](cross_slot) if it needs more than its slot.
+    /// Whether the script [crosses slots](cross_slot) if it needs more than its partition can give it.
     may_cross_slots: bool,
+    /// Whether the script may write, but runs as a read for as long as it changes nothing.
+    is_tried: bool,
 }
 
 /// The slots that a script without KEYS may adopt.
@@ -194,6 +199,14 @@ pub(super) struct Ended {
     pub(super) abort: Option<Box<Abort>>,
     /// What the script has done, if it has started in a dry run.
     pub(super) effects: Option<Box<Effects>>,
+    /// The slots that the script has used, unless it had only the one that it started with.
+    pub(super) slots: OrderedSet<u16>,
+}
+
+impl Ended {
+    fn unstarted(units: u64, abort: Option<Box<Abort>>) -> Self {
+        Self { units, abort, effects: None, slots: OrderedSet::new() }
+    }
 }
 
 /// Why a script has not started.
@@ -240,6 +253,7 @@ pub(super) struct Invocation<'a> {
 pub(super) struct InTransaction {
     scripts: Scripts,
     script_context: ScriptContext,
+    pub(super) other_slots: OtherSlots,
 }
 
 impl PartitionMachine {
@@ -255,8 +269,10 @@ impl PartitionMachine {
     ) -> Option<Task> {
         let script_context =
             ScriptContext { seed, ..self.script_context(self.log_time_ms, self.rules, growth, steps) };
+        let other_slots = self.other_slots(self.rules, &self.awaited_slots);
         self.begin_run();
-        match self.scripts.begin(&mut Keyspace::Logged(&mut self.store), script_context, invocation, reply) {
+        let keyspace = &mut Keyspace::Logged(&mut self.store);
+        match self.scripts.begin(keyspace, script_context, other_slots, invocation, reply) {
             Begun::Ended(Ended { abort: None, .. }) => {
                 self.commit_run();
                 None
@@ -278,7 +294,8 @@ impl PartitionMachine {
         let keyspace = &mut Keyspace::Read(&self.store, context, &mut expired);
         let script_context =
             self.script_context(context.now_ms, self.read_rules(), GrowthLimit::NONE, context.steps);
-        let task = match self.scripts.begin(keyspace, script_context, invocation, reply) {
+        let other_slots = self.other_slots(script_context.rules, &[]);
+        let task = match self.scripts.begin(keyspace, script_context, other_slots, invocation, reply) {
             Begun::Ended(ended) => {
                 if let Some(abort) = ended.abort {
                     reply.raw(&abort.reply(""));
@@ -322,7 +339,8 @@ impl PartitionMachine {
             monitored_bytes_max: LIST_BYTES_MAX / Commands(commands).filter(is_monitored).count().max(1),
             ..self.script_context(now_ms, rules, growth, steps)
         };
-        Some(InTransaction { scripts: self.scripts.clone(), script_context })
+        let other_slots = self.other_slots(rules, &self.awaited_slots);
+        Some(InTransaction { scripts: self.scripts.clone(), script_context, other_slots })
     }
 
     /// Whether an EXEC's commands name a script that may have been evicted.
@@ -351,6 +369,7 @@ impl PartitionMachine {
             first_slot: if self.may_delay_commands() { FirstSlot::Named(None) } else { FirstSlot::Any },
             dry_time_us: None,
             may_cross_slots: false,
+            is_tried: false,
         }
     }
 
@@ -405,6 +424,7 @@ impl InTransaction {
     /// Lets the scripts collect their [effects](effects), and change nothing but keys.
     pub(super) fn make_dry(&mut self) {
         self.script_context.dry_time_us = Some(0);
+        self.other_slots = OtherSlots::None;
         self.scripts.0.lock().tried_bodies = Bodies::default();
     }
 
@@ -431,7 +451,7 @@ impl InTransaction {
         let (body, command, args) = parse(command).filter(|(_, command, _)| command.is_script())?;
         let invocation = Invocation::new(&body, command, &args);
         let script_context = ScriptContext { seed, units_max, ..self.script_context };
-        Some(self.scripts.begin(keyspace, script_context, invocation, reply))
+        Some(self.scripts.begin(keyspace, script_context, self.other_slots.clone(), invocation, reply))
     }
 }
 
@@ -569,17 +589,18 @@ impl Scripts {
         &self,
         keyspace: &mut Keyspace<'_>,
         script_context: ScriptContext,
+        other_slots: OtherSlots,
         invocation: Invocation<'_>,
         reply: &mut ReplyWriter<'_>,
     ) -> Begun {
-        let mut run = match self.start(keyspace, script_context, invocation, reply.protocol()) {
+        let mut run = match self.start(keyspace, script_context, other_slots, invocation, reply.protocol()) {
             Ok(run) => run,
             Err(StartError { error, limit: Some(limit), units }) if script_context.rules.undoes_runs() => {
-                return Begun::Ended(Ended { units, abort: Some(Abort::new(limit, &error)), effects: None });
+                return Begun::Ended(Ended::unstarted(units, Some(Abort::new(limit, &error))));
             }
             Err(StartError { error, units, .. }) => {
                 reply.error_bytes(&error);
-                return Begun::Ended(Ended { units, abort: None, effects: None });
+                return Begun::Ended(Ended::unstarted(units, None));
             }
         };
         if run.run_first_slices(keyspace, reply.buffer()) {
@@ -593,6 +614,7 @@ impl Scripts {
         &self,
         keyspace: &Keyspace<'_>,
         mut script_context: ScriptContext,
+        other_slots: OtherSlots,
         invocation: Invocation<'_>,
         protocol: Protocol,
     ) -> Result<ScriptRun, StartError> {
@@ -606,6 +628,8 @@ impl Scripts {
             *slot = named_slot(invocation.args[1]).map(|slot| slot.0);
         }
         let (state, is_read) = (&mut *self.0.lock(), keyspace.read_context().is_some());
+        script_context.is_tried =
+            is_read && script_context.may_cross_slots && script_context.rules.spans_slots();
         // A read has no log entry to supply a seed, so it uses a local sequence.
         if is_read {
             state.read_seed = next_seed(state.read_seed ^ script_context.now_ms);
@@ -621,6 +645,13 @@ impl Scripts {
             engine.set_turn_units(STEPS_PER_UNIT as u8);
         }
         let permissions = ScriptPermissions::new(invocation.command, flags);
+        script_context.is_tried &= permissions.may_write();
+        if script_context.is_tried
+            && state.needs_log(invocation.command, script, keyspace.store(), &script_context)
+        {
+            Pool::local(|pool| pool.give_back(engine));
+            return Err(StartError { limit: Some(Limit::NeedsLog), ..Vec::new().into() });
+        }
         script_context.is_full &= !permissions.allows_oom();
         if permissions.is_refused() || (script_context.is_full && permissions.needs_free_memory()) {
             // The start has done work, such as a library's top-level code, which a transaction could repeat without bound.
@@ -629,7 +660,7 @@ impl Scripts {
             let error = if permissions.is_refused() { NOT_READ_ONLY } else { OUT_OF_MEMORY };
             return Err(StartError { units, ..error.into() });
         }
-        let may_write = !is_read && permissions.may_write();
+        let may_write = !is_read && permissions.may_write() || script_context.is_tried;
         // Scripts of one millisecond get distinct times, because rate limiters name their requests by them.
         let has_returned = script_context.rules.returns_time()
             && (state.time_us / 1000).saturating_sub(script_context.log_time_ms) > AHEAD_MS_MAX;
@@ -646,6 +677,9 @@ impl Scripts {
             client.report_reads(keys);
         }
         let mut calls = Calls::new(script_context, grant, client, keyspace.store());
+        if script_context.may_cross_slots {
+            calls.allow(other_slots, keys, keyspace.store());
+        }
         if invocation.is_monitored {
             calls.monitored = Some(Box::new(ListBuilder::new(script_context.monitored_bytes_max)));
         }
@@ -710,6 +744,12 @@ impl State {
         if std::mem::replace(&mut self.budget, budget) != budget {
             (self.exhausted, self.exhausted_reads) = Default::default();
         }
+    }
+
+    /// Whether a script cannot be tried as a read. Only the log refuses writes, and stores the text of an EVAL.
+    fn needs_log(&self, command: Command, script: &[u8], store: &Store, context: &ScriptContext) -> bool {
+        let is_new = || Body::of(script).is_ok_and(|body| self.bodies.find(&body.name).is_none());
+        context.is_full || store.following() != 0 || command == Command::Eval && is_new()
     }
 
     /// Decides how much of the budget a script gets.
@@ -797,6 +837,7 @@ impl State {
         // The call was routed as a read, but the function has since lost its `no-writes` flag.
         if invocation.command == Command::FCall
             && keyspace.read_context().is_some()
+            && !script_context.is_tried
             && !flags.has(Flags::NO_WRITES)
         {
             return Err(OUTDATED.into());

@@ -69,12 +69,14 @@ impl PartitionMachine {
     #[cold]
     fn number_wrapped(&mut self, reply: &mut Vec<u8>) {
         let Some((list, _)) = carried::split(reply) else { return };
-        if let Some(sequence_number) =
-            reports::sequence(list).and_then(|sequence| self.next_sequence_number(sequence))
-        {
-            self.take_sequence_number(sequence_number, reports::channel_classes(list));
-            let mut encoded = Vec::new();
-            sequence_number.encode(&mut encoded);
+        let (classes, mut encoded) = (reports::channel_classes(list), Vec::new());
+        for sequence in reports::sequences(list) {
+            if let Some(sequence_number) = self.next_sequence_number(sequence) {
+                self.take_sequence_number(sequence_number, classes);
+                sequence_number.encode(&mut encoded);
+            }
+        }
+        if !encoded.is_empty() {
             reports::add_sequence_numbers(reply, &encoded);
         }
     }

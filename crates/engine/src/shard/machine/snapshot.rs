@@ -255,6 +255,15 @@ impl MachineRestorer {
         Ok(())
     }
 
+    /// Like [`Restorer::take_keys`]. Besides those keys, the result has only the log time and the loading databases.
+    pub(crate) fn take_keys(&mut self, bytes_min: u64) -> Option<PartitionMachine> {
+        let (machine, restorer) = self.body.as_mut()?;
+        let mut store = restorer.take_keys(bytes_min)?;
+        store.set_following(machine.store.following());
+        store.set_loading(machine.store.loading());
+        Some(PartitionMachine { store, log_time_ms: machine.log_time_ms, ..machine.emptied() })
+    }
+
     /// Returns the restored state.
     ///
     /// # Errors

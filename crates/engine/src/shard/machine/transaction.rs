@@ -9,13 +9,14 @@ mod run;
 mod tried_writes;
 pub(super) mod watch;
 
+use super::distributed::slots_of;
 use super::out_of_memory::GrowthLimit;
 use super::script::{Keyspace, OUTDATED, hiding_expired};
 use super::{LEVEL_TOO_LOW, MALFORMED, OUT_OF_MEMORY, PartitionMachine, ReadOutcome, apply_fast_set, parse};
 use batch_guard::BatchGuard;
 pub(in crate::shard) use dry_run::{LongTry, TryRequest};
 use ringfort_resp::{Command, DISCARDED, Protocol, ReplyWriter};
-use ringfort_ring::Slot;
+use ringfort_ring::{SLOTS, Slot};
 use ringfort_store::{
     ApplyContext, ExpiredKey, KeyLocation, Name, ReadContext, Store, Task, VALUE_BYTES_MAX,
 };
@@ -52,9 +53,12 @@ impl PartitionMachine {
         if let Some(publishes) = body
             .publishes()
             .filter(|publishes| *publishes == Publishes::Ordered || publishes.is_sequenced(self.rules))
-            && let Some(sequence) = self.sequence_of(args[1])
         {
-            run.ask_for_sequence_number(publishes.sequence(sequence), self.rules);
+            let sequence = self.sequence_of(args[1]).map(|sequence| publishes.sequence(sequence));
+            run.ask_for_sequence_number(sequence, self.rules);
+        }
+        if self.rules.spans_slots() && run.may_publish() {
+            run.slots.extend(self.slots_among(args[1]));
         }
         self.begin_run();
         match run.run_first_slices(&mut Keyspace::Logged(&mut self.store), args[1], reply) {
@@ -78,6 +82,12 @@ impl PartitionMachine {
             first.database(),
             self.first_slot_among(commands).or_else(|| self.store.implied_tags().shared_slot()),
         )
+    }
+
+    /// The slot of each key that an EXEC's commands name in the sharded databases.
+    fn slots_among(&self, commands: &[u8]) -> impl Iterator<Item = u16> {
+        let slots = |command| slots_of(command, self.slots, self.store.implied_tags());
+        Commands(commands).flat_map(slots).filter(|slot| *slot < SLOTS)
     }
 
     /// The slot of the first key of an EXEC's commands.

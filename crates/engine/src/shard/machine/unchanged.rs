@@ -5,7 +5,7 @@
 use super::{PartitionMachine, parse};
 use ringfort_resp::commands::is_option;
 use ringfort_resp::{Command, Protocol, ReplyWriter, parse_i64};
-use ringfort_store::{ExpiredKey, ReadContext};
+use ringfort_store::{ExpiredKey, ReadContext, Store};
 use ringfort_wire::request::NEEDS_LOG;
 
 /// Greatest expiry or count that certainly causes no error.
@@ -87,22 +87,34 @@ impl PartitionMachine {
         let is_accepted = |(body, command, _): &(_, _, _)| {
             self.store.following() == 0 && !self.is_out_of_memory(*command, body)
         };
-        let known = parse(write)
-            .filter(is_accepted)
-            .and_then(|(body, command, args)| Some((Test::of(command, &args)?, body, args)));
-        let Some((test, body, args)) = known else { return reply.raw(NEEDS_LOG) };
-        let (lookups, start) = (self.store.lookups(), reply.len());
-        let out = &mut ReplyWriter::new(reply.buffer(), Protocol::Resp2);
-        let (_, task) =
-            self.store.read_begin(body.database(), context, test.read, &args[..test.args], out, expired);
-        let is_unchanged = task.is_none() && reply.buffer()[start..] == *test.unchanged;
-        // A write is neither a hit nor a miss.
-        self.store.set_lookups(lookups);
-        reply.truncate(start);
-        match is_unchanged {
-            _ if !expired.is_empty() => {}
-            true => (test.answer)(reply),
-            false => reply.raw(NEEDS_LOG),
+        let is_answered = parse(write).filter(is_accepted).is_some_and(|(body, command, args)| {
+            answer(&self.store, (body.database(), command, &args), context, reply, expired)
+        });
+        if !is_answered && expired.is_empty() {
+            reply.raw(NEEDS_LOG);
         }
     }
+}
+
+/// Answers a write, given with its database, if it would change nothing. Returns whether it did, which it does not if it finds an
+/// expired key.
+pub(super) fn answer(
+    store: &Store,
+    (database, command, args): (u8, Command, &[&[u8]]),
+    context: &ReadContext,
+    reply: &mut ReplyWriter<'_>,
+    expired: &mut Vec<ExpiredKey>,
+) -> bool {
+    let Some(test) = Test::of(command, args) else { return false };
+    let (lookups, start) = (store.lookups(), reply.len());
+    let out = &mut ReplyWriter::new(reply.buffer(), Protocol::Resp2);
+    let (_, task) = store.read_begin(database, context, test.read, &args[..test.args], out, expired);
+    let is_unchanged = task.is_none() && expired.is_empty() && reply.buffer()[start..] == *test.unchanged;
+    // A write is neither a hit nor a miss.
+    store.set_lookups(lookups);
+    reply.truncate(start);
+    if is_unchanged {
+        (test.answer)(reply);
+    }
+    is_unchanged
 }

@@ -14,7 +14,11 @@ use ringfort_lua::Exceeded;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_session::script_client;
 use ringfort_store::{REPLY_BYTES_MAX, Store, Task};
+use ringfort_wire::request::NEEDS_LOG;
 use ringfort_wire::script::CROSSES_SLOTS;
+
+/// With a slot (2) behind it, the reply of a run that has met [`Limit::BusySlot`]. It never leaves the partition.
+pub(super) const BUSY_SLOT: u8 = b'W';
 
 /// Most bytes of an abort's error that precede its explanation. The error can quote a function's name of any length.
 const ERROR_BYTES_MAX: usize = 1024;
@@ -41,8 +45,12 @@ pub(super) enum Limit {
     Writes,
     /// The changed values that a distributed transaction keeps for one hold.
     Overlay,
-    /// A script needs more than its slot, and its proxy will run it as a distributed transaction.
+    /// A script needs more than its partition can give it, and its proxy will run it as a distributed transaction.
     Slot,
+    /// A script needs this [busy](super::script::OtherSlots) slot, and will run again when it is free.
+    BusySlot(u16),
+    /// A script that runs as a read would have to write or to wait, and its proxy will send it as a write.
+    NeedsLog,
     /// A script that cannot cross slots uses the number of subscribers.
     Subscribers,
     /// An import stores its place behind a command that has failed.
@@ -68,7 +76,8 @@ impl Limit {
             Self::Command(limit) => &limit.to_string(),
             Self::Overdraft | Self::Reservation => "the setting maxmemory",
             Self::Slot => "one slot",
-            Self::Subscribers | Self::FailedImport | Self::Batch | Self::ReservedKey => return None,
+            Self::Subscribers | Self::FailedImport | Self::Batch => return None,
+            Self::ReservedKey | Self::BusySlot(_) | Self::NeedsLog => return None,
             Self::Writes => "48 MiB of writes",
             Self::Overlay => "256 MiB of changed values in one partition",
             Self::Messages => "8 MiB of messages",
@@ -100,12 +109,16 @@ impl Abort {
     #[cold]
     pub(super) fn reply(&self, prefix: &str) -> Vec<u8> {
         let mut reply = Vec::new();
-        if self.limit == Limit::Slot {
-            reply.extend_from_slice(CROSSES_SLOTS);
-        } else if !matches!(self.limit, Limit::Reservation | Limit::ReservedKey) {
-            let error = [prefix.as_bytes(), &self.error].concat();
-            let text = script_client::nothing_changed(&error, self.limit.name().as_deref());
-            ReplyWriter::new(&mut reply, Protocol::Resp2).error_bytes(&text);
+        match self.limit {
+            Limit::Reservation | Limit::ReservedKey => {}
+            Limit::Slot => reply.extend_from_slice(CROSSES_SLOTS),
+            Limit::NeedsLog => reply.extend_from_slice(NEEDS_LOG),
+            Limit::BusySlot(slot) => reply.extend([BUSY_SLOT].into_iter().chain(slot.to_le_bytes())),
+            limit => {
+                let error = [prefix.as_bytes(), &self.error].concat();
+                let text = script_client::nothing_changed(&error, limit.name().as_deref());
+                ReplyWriter::new(&mut reply, Protocol::Resp2).error_bytes(&text);
+            }
         }
         reply
     }

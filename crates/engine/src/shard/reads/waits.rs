@@ -49,6 +49,16 @@ impl Context {
         self.slot_waits(|machine| slots_of(read, machine.slots(), machine.store().implied_tags()))
     }
 
+    /// The [accepted batch](SlotWaits::accepted_batch) that an encoded read must see.
+    #[inline(always)]
+    pub(super) fn accepted_batch_for(&self, read: &[u8]) -> Option<u64> {
+        let slots = |machine: &PartitionMachine| match machine.may_use_any_slot(read, machine.read_rules()) {
+            true => Default::default(),
+            false => slots_of(read, machine.slots(), machine.store().implied_tags()),
+        };
+        self.slot_waits(slots).accepted_batch
+    }
+
     #[inline(never)]
     fn find_slot_waits(&self, machine: &PartitionMachine, slots: &[u16]) -> SlotWaits {
         let queues = machine.queues();

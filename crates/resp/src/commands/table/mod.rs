@@ -91,7 +91,7 @@ pub(super) static INTERNAL: [CommandSpec; 39] = [
     row(Command::Order, "exec", 1, Scope::Slot).flags(&["write"]).level(11),
     row(Command::RunShared, "exec", 1, Scope::Slot).flags(&["write"]).level(11),
     row(Command::ExpireDue, "exec", 3, Scope::Slot).flags(&["write"]).key(&[&["RW", "delete"]]).level(8),
-    row(Command::Export, "exec", 2, Scope::Slot).key(&[&["RO", "access"]]).level(7),
+    row(Command::Export, "exec", -2, Scope::Slot).key(&[&["RO", "access"]]).level(7),
     row(Command::Unchanged, "exists", 3, Scope::Slot).key(&[&["RO"]]).level(10),
     row(Command::WithCopiedKeys, "exec", -2, Scope::Slot).level(7),
     row(Command::SortElements, "sort", -4, Scope::Slot).key(&[&["RO", "access"]]).level(8),

@@ -141,7 +141,8 @@ export function verdictOf(cluster, top, problems) {
   const down = status.nodes.filter((node) => node.state === "down").map((node) => node.id);
   const dead = down.length === 1 ? `Node ${down[0]} is down` : `Nodes ${listed(down)} are down`;
   const leaderless = partitions.filter((partition) => !partition.leader).length;
-  const some = (count) => (count === partitions.length ? `all ${counted(count, "partition")}` : `${count} of ${counted(partitions.length, "partition")}`);
+  const all = partitions.length === 1 ? "the one partition" : `all ${counted(partitions.length, "partition")}`;
+  const some = (count) => (count === partitions.length ? all : `${count} of ${counted(partitions.length, "partition")}`);
   if (leaderless > 0) {
     const keys = leaderless === partitions.length ? "No key can" : "Some keys cannot";
     const meaning = `${down.length > 0 ? `${dead}, and there` : "There"} is no leader for ${some(leaderless)}.`;

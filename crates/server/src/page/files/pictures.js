@@ -68,7 +68,7 @@ function polar(radius, turn) {
 }
 
 function sector(inner, outer, from, to) {
-  const arc = (radius, sweep, turn) => `A${radius},${radius} 0 0 ${sweep} ${polar(radius, turn)}`;
+  const arc = (radius, sweep, turn) => `A${radius},${radius} 0 ${to - from > 0.5 ? 1 : 0} ${sweep} ${polar(radius, turn)}`;
   return `M${polar(outer, from)}${arc(outer, 1, to)}L${polar(inner, to)}${arc(inner, 0, from)}Z`;
 }
 
@@ -134,7 +134,7 @@ export function ring(cluster, chosen) {
   const shapes = [...partitions.flatMap(spoke), ...cluster.tokens.map(tick)];
   const [figure, ...lines] = alone
     ? [alone.replicas ?? 0, `of ${grouped(count)} held`, `${grouped(alone.leaders ?? 0)} led`]
-    : [count, "partitions", moveOf.size > 0 ? `${grouped(moveOf.size)} to change` : largest > 1 && `up to ${bytes(largest)}`];
+    : [count, count === 1 ? "partition" : "partitions", moveOf.size > 0 ? `${grouped(moveOf.size)} to change` : largest > 1 && `up to ${bytes(largest)}`];
   const picture = svg(
     "svg",
     { class: gap > 0 ? "ring" : "ring fine", viewBox: "-150 -150 300 300", role: "img", "aria-label": summary },

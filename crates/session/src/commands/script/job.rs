@@ -2,7 +2,6 @@
 //!
 //! ```text
 //!  first EVALSHA for a partition: Probe --not loaded there--> Find --body--> Keep (in all) --> Run --Elsewhere--> Run
-//!  script that leaves its slot:   Run --CrossesSlots--> Run (as a distributed transaction)
 //!  first EVAL that is a read:     Keep (in its own) --> Run
 //!  SCRIPT LOAD:                   Check --not loaded in all--> Load
 //! ```
@@ -11,14 +10,14 @@ use super::row_for;
 use crate::client_command::Trailer;
 use crate::clients::WorkerClients;
 use crate::commands::function;
-use crate::script_cache::{Reach, ScriptKey, ScriptUse, Traits};
+use crate::script_cache::{ScriptKey, Traits};
 use crate::{Args, Host, Mode, Slots};
 use core::ops::Range;
 use ringfort_lua::Sha;
 use ringfort_resp::{Command, CommandSpec, ErrorClass, Protocol, ReplyWriter, error_reply, reply};
 use ringfort_wire::acl::Rights;
-use ringfort_wire::request::{CommandBody, put_rights};
-use ringfort_wire::script::{CROSSES_SLOTS, EVALUATED, LOADED, NO_SCRIPT, elsewhere, name_slot, named_slot};
+use ringfort_wire::request::put_rights;
+use ringfort_wire::script::{EVALUATED, LOADED, NO_SCRIPT, elsewhere, name_slot, named_slot};
 
 /// Most redirections of a script without KEYS to its first key. The script starts again each time, and may derive that
 /// key from the clock. After that the script crosses slots, if it may.
@@ -67,24 +66,6 @@ impl Request {
     pub(super) fn copy(spec: &'static CommandSpec, slots: Slots, args: Args<'_>) -> Self {
         let Args { database, is_monitored, may_cross_slots, .. } = args;
         Self { spec, database, is_monitored, may_cross_slots, ..Self::new(spec.command, slots, args.rest()) }
-    }
-
-    /// Copies a script that the host has encoded; `None` if `body` is no such script.
-    pub(super) fn decode(spec: &'static CommandSpec, body: &[u8]) -> Option<Self> {
-        let body = CommandBody::decode(body).ok().filter(|body| {
-            body.may_cross_slots() || ringfort_ring::UNSHARDED_DATABASES.contains(&body.database())
-        })?;
-        let args = body.args().ok().filter(|args| args.len() >= 2)?;
-        let (database, protocol) = (body.database(), Some(body.protocol));
-        let mut script = Self {
-            spec,
-            database,
-            may_cross_slots: true,
-            protocol,
-            ..Self::new(spec.command, Slots::None, args)
-        };
-        script.append_rights(body.rights());
-        Some(script)
     }
 
     /// Copies the client's FCALL, and appends the version of the functions that this process knows.
@@ -161,8 +142,6 @@ enum Stage {
 pub(super) enum Progress {
     /// Send the job's next request.
     Asks,
-    /// Send the job's request again as a distributed transaction, when the client's order allows that.
-    CrossesSlots,
     /// Pass the partition's reply to the client.
     Passes,
     /// Send this reply to the client. It is empty for a script that is queued in MULTI.
@@ -180,13 +159,11 @@ pub(crate) struct Job {
     doubted: Option<ScriptKey>,
     /// The script's own line for MONITOR, which is [held](crate::dispatch::monitoring) until the job ends.
     pub(crate) monitor_line: Option<Vec<u8>>,
-    /// The name under which the worker records whether the script stays in its slot.
-    pub(super) script: Option<ScriptUse>,
 }
 
 impl Job {
     fn new(stage: Stage, request: Request) -> Self {
-        Self { stage, request, last: None, doubted: None, monitor_line: None, script: None }
+        Self { stage, request, last: None, doubted: None, monitor_line: None }
     }
 
     /// Creates the job for SCRIPT LOAD, EXISTS, FLUSH or KILL, or for FUNCTION KILL.
@@ -237,10 +214,6 @@ impl Job {
         Self { last: Some(last), ..self }
     }
 
-    pub(super) fn observing(self, script: Option<ScriptUse>) -> Self {
-        Self { script, ..self }
-    }
-
     /// Whether the job ends with a request of the client's own, unlike one for a script that is queued in MULTI.
     pub(super) fn runs_script(&self) -> bool {
         self.last.is_some() || matches!(self.stage, Stage::Run(_))
@@ -280,7 +253,7 @@ impl Job {
             Stage::Find(script_key, probed) => match (reply::bulk_content(answer), probed) {
                 (Some(body), _) => {
                     let spread = Request::new(Command::ScriptKeep, Slots::None, [LOADED, body]);
-                    self.send(Stage::Keep(script_key, Traits::of(body).with_reach(Reach::of(body))), spread)
+                    self.send(Stage::Keep(script_key, Traits::of(body)), spread)
                 }
                 (None, Some(traits)) => self.run_last(script_key, traits, mode, clients),
                 (None, None) => {
@@ -343,20 +316,13 @@ impl Job {
             (self.stage, self.request.slots) = (Stage::Run(redirects + 1), Slots::One(slot));
             return Progress::Asks;
         }
-        let is_in_partition = self.request.slots != Slots::Many;
-        if is_in_partition
-            && (answer == CROSSES_SLOTS || first_slot.is_some() && self.request.may_cross_slots)
-        {
-            if is_keyless {
-                self.request.replace_arg(2, b"0");
-            }
-            (self.stage, self.request.slots) = (Stage::Run(REDIRECTS_MAX), Slots::Many);
-            return Progress::CrossesSlots;
+        if first_slot.is_some() && self.request.may_cross_slots && self.request.slots != Slots::Many {
+            self.request.replace_arg(2, b"0");
+            self.request.slots = Slots::Many;
+            return Progress::Asks;
         }
-        match (answer.starts_with(b"-"), self.doubted, self.script) {
-            (true, Some(script_key), _) => clients.scripts().forget(script_key),
-            (false, _, Some(script)) if is_in_partition => clients.scripts().pipelining.record_stay(script),
-            _ => {}
+        if let Some(script_key) = self.doubted.filter(|_| answer.starts_with(b"-")) {
+            clients.scripts().forget(script_key);
         }
         Progress::Passes
     }

@@ -348,9 +348,6 @@ impl Hub {
 /// transaction gets them instead, with the sequence numbers for all.
 fn sequenced_messages(caller: Caller, list: &[u8], clients: &mut impl HubClients) -> Vec<Message> {
     let (sequence_numbers, session) = (reports::sequence_numbers(list), clients.session(caller.client));
-    if let Some(session) = session.as_ref().filter(|_| sequence_numbers.is_some()) {
-        session.publishers.confirm(caller.ticket, &session.connection.clients);
-    }
     let multi = session.and_then(|session| session.pending_exec(caller.ticket));
     let of_scripts = carried::publications(list).map(|(is_shard, ..)| is_shard);
     let are_shard: Vec<_> = of_scripts.chain(multi.iter().flat_map(|multi| multi.publications())).collect();

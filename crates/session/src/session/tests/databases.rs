@@ -38,7 +38,7 @@ fn every_command_of_an_unsharded_database_goes_whole_to_its_slot() {
         "FLUSHDB",
     ] {
         for commands in [
-            format!("SELECT 17;{command};{command}"),
+            format!("SELECT 17;{command};SELECT 18;SELECT 17;MULTI;{command};EXEC"),
             format!("SELECT 17;MULTI;SET c 1;{command};EXEC;MULTI;{command};EXEC"),
             format!("MULTI;SELECT 17;{command};SET c 1;EXEC;{command}"),
         ] {

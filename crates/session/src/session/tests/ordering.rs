@@ -96,7 +96,7 @@ fn write_waits(database: u8, read: &str, write: &str) -> bool {
     let mut reads = PendingReads::default();
     reads.refine(&session.next(&host).unwrap());
     reads.add(&session.next(&host).unwrap());
-    reads.conflicts_with(&session.next(&host).unwrap())
+    session.next(&host).is_none_or(|write| reads.conflicts_with(&write))
 }
 
 #[test]

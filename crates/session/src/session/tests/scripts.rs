@@ -36,7 +36,9 @@ fn nothing_overtakes_a_script_whose_body_is_fetched() {
         ("ScriptBody*", "$8\r\nreturn 1\r\n"),
         ("ScriptKeep!*", "-CLUSTERDOWN of another partition\r\n"),
         ("EvalSha!", ":1\r\n"),
-        ("Incr! EvalSha! Get", ":2\r\n"),
+        ("Incr!", ":2\r\n"),
+        ("EvalSha!", ":2\r\n"),
+        ("Get", ":2\r\n"),
     ];
     assert_eq!(
         run(&mut session(Mode::Proxy), "EVALSHA # 1 k;INCR k;EVALSHA # 1 k;GET k", &steps),
@@ -121,7 +123,8 @@ fn a_pause_of_writes_lets_read_only_scripts_pass() {
 #[test]
 fn a_script_without_keys_is_followed_a_few_times() {
     let elsewhere = &format!("-{}7\r\n", ringfort_wire::script::ELSEWHERE)[..];
-    let steps = ["Eval!* Eval!*", "Eval!", "Eval!", "Eval!", "Eval!", "Get"].map(|asked| (asked, elsewhere));
+    let steps =
+        ["Eval!*", "Eval!*", "Eval!", "Eval!", "Eval!", "Eval!", "Get"].map(|asked| (asked, elsewhere));
     run(&mut session(Mode::Proxy), "EVAL return 0;EVAL redis.call() 0;GET k", &steps);
 }
 

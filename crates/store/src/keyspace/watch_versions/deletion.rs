@@ -34,10 +34,10 @@ fn hashes_of(name: Name<'_>) -> [u64; 2] {
 impl Store {
     /// Tracks the deletions of a key from now on.
     pub fn track_deletion(&mut self, name: Name<'_>, log_time_ms: u64) {
-        let index = self.changes.index;
+        let (index, names_max) = (self.changes.index, self.tracked_names_max());
         self.edit_watch_versions(|versions| {
             let exact = versions.exact.get_or_insert_with(|| ExactVersions::new(log_time_ms));
-            exact.track(hashes_of(name).into_iter(), 0, log_time_ms);
+            exact.track(hashes_of(name).into_iter(), names_max, 0, log_time_ms);
             // A deletion by an earlier command of the same entry must not count.
             for hash in hashes_of(name) {
                 if let Some(version) = exact.version_mut(hash) {

@@ -10,7 +10,7 @@
 //!
 //! # Invariants
 //!
-//! - A name is in at most one generation, and a generation has at most [`Store::TRACKED_NAMES_MAX`] names.
+//! - A name is in at most one generation, and a generation has at most [`Store::tracked_names_max`](crate::Store::tracked_names_max) names.
 //! - No change of a name is later than its version.
 //!
 //! The encoding, all little endian:
@@ -23,8 +23,8 @@
 //! | 784 | 8 + n × 16 | the young generation: its length, then hash (8) and log index (8) of each name, ordered by hash |
 //! | .. | 8 + n × 16 | the old generation, in the same form |
 
-use super::{DatabaseReset, OldVersion, Presence, take_u64};
-use crate::{DATABASES, Name, Store};
+use super::{ALL_TRACKED_NAMES_MAX, DatabaseReset, OldVersion, Presence, take_u64};
+use crate::{DATABASES, Name};
 use std::collections::BTreeMap;
 
 /// Starts the encoding. Shared versions start with a log index, which is never this large.
@@ -49,20 +49,30 @@ impl ExactVersions {
         Self { young_since_ms: log_time_ms, resets: Default::default(), young, old }
     }
 
-    /// Puts at most [`Store::TRACKED_NAMES_MAX`] names into the young generation. New ones get the version `index`.
+    /// Puts at most `names_max` names into the young generation. New ones get the version `index`.
     /// A repeated name counts once.
-    pub(super) fn track(&mut self, hashes: impl Iterator<Item = u64>, index: u64, log_time_ms: u64) {
+    pub(super) fn track(
+        &mut self,
+        hashes: impl Iterator<Item = u64>,
+        names_max: usize,
+        index: u64,
+        log_time_ms: u64,
+    ) {
         // A known name keeps its version, or this WATCH would abort the transactions of the name's earlier watchers.
         let versions: Generation = hashes.map(|hash| (hash, self.version(hash).unwrap_or(index))).collect();
         let added = versions.keys().filter(|hash| !self.young.contains_key(*hash)).count();
         // Make room first: the WATCH is answered only when all its names are young at the same time.
-        if self.young.len() + added > Store::TRACKED_NAMES_MAX {
+        if self.young.len() + added > names_max {
             self.start_generation(log_time_ms);
         }
         for (hash, version) in versions {
             self.old.remove(&hash);
             self.young.insert(hash, version);
         }
+    }
+
+    pub(super) fn largest_generation(&self) -> usize {
+        self.young.len().max(self.old.len())
     }
 
     pub(super) fn is_young(&self, name: Name<'_>) -> bool {
@@ -141,7 +151,7 @@ impl ExactVersions {
 }
 
 fn decode_generation(bytes: &mut &[u8]) -> Option<Generation> {
-    let len = take_u64(bytes).filter(|len| *len <= Store::TRACKED_NAMES_MAX as u64)?;
+    let len = take_u64(bytes).filter(|len| *len <= ALL_TRACKED_NAMES_MAX as u64)?;
     let versions: Vec<_> =
         (0..len).map(|_| Some((take_u64(bytes)?, take_u64(bytes)?))).collect::<Option<_>>()?;
     versions.is_sorted_by(|one, next| one.0 < next.0).then(|| versions.into_iter().collect())

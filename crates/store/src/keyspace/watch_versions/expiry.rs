@@ -15,10 +15,10 @@ fn expiry_hash(name: Name<'_>) -> u64 {
 pub fn track_expiry(store: &mut Store, name: Name<'_>, log_time_ms: u64) -> Option<u64> {
     let at_ms = store.record_of(name).filter(|record| !record.is_expired(log_time_ms))?.expires_at_ms()?;
     // A later command of the same entry must count as a change.
-    let version = store.changes.index.saturating_sub(1);
+    let (version, names_max) = (store.changes.index.saturating_sub(1), store.tracked_names_max());
     store.edit_watch_versions(|versions| {
         let exact = versions.exact.get_or_insert_with(|| ExactVersions::new(log_time_ms));
-        exact.track([expiry_hash(name)].into_iter(), version, log_time_ms);
+        exact.track([expiry_hash(name)].into_iter(), names_max, version, log_time_ms);
     });
     Some(at_ms)
 }

@@ -89,7 +89,7 @@ fn shared_versions_are_encoded_with_16_databases() {
 
 #[test]
 fn a_name_outlasts_one_full_generation_and_the_versions_are_bounded() {
-    const FULL: usize = Store::TRACKED_NAMES_MAX;
+    const FULL: usize = super::TRACKED_NAMES_MAX;
     let mut store = Session::of_tag().store;
     track_hashes(&mut store, 1..FULL);
     track_name(&mut store);
@@ -103,11 +103,22 @@ fn a_name_outlasts_one_full_generation_and_the_versions_are_bounded() {
 }
 
 #[test]
+fn an_only_partition_tracks_as_many_names_as_its_children_together() {
+    let mut store = Store::new(0, ringfort_ring::SLOTS - 1);
+    assert_eq!(store.tracked_names_max(), 16 * Store::new(0, 1023).tracked_names_max());
+    track_name(&mut store);
+    assert!(store.watch_versions_of_child().is_some());
+    track_hashes(&mut store, 0..super::TRACKED_NAMES_MAX);
+    assert!(store.is_name_tracked(NAME));
+    assert!(store.watch_versions_of_child().is_none(), "each child would have too many");
+}
+
+#[test]
 fn a_repeated_name_counts_once() {
     let mut store = Session::of_tag().store;
     track_name(&mut store);
     for hash in [1u64, 2] {
-        store.track_names(&hash.to_le_bytes().repeat(Store::TRACKED_NAMES_MAX), 0);
+        store.track_names(&hash.to_le_bytes().repeat(super::TRACKED_NAMES_MAX), 0);
     }
     assert!(store.is_name_tracked(NAME));
     assert_eq!(Store::encode_tracked_names([NAME; 3]), Store::encode_tracked_names([NAME]));

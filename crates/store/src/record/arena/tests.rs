@@ -28,7 +28,8 @@ fn is_released(arena: &Arena, page: usize) -> bool {
 fn only_whole_empty_pages_of_the_kernel_are_released() {
     for kernel_page_bytes in kernel_page_sizes() {
         let count = kernel_page_bytes / PAGE_BYTES;
-        let mut arena = Arena { kernel_page_bytes, ..Arena::default() };
+        let mut arena = Arena::default();
+        arena.kernel_page_bytes = kernel_page_bytes;
         let mut records = add_records(&mut arena, RECORDS);
         while !records.is_empty() {
             // The remainders of a prime free the records in a scattered order.
@@ -52,14 +53,15 @@ fn only_whole_empty_pages_of_the_kernel_are_released() {
 #[test]
 fn places_and_counts_do_not_depend_on_the_kernel() {
     let run = |kernel_page_bytes| {
-        let mut arena = Arena { kernel_page_bytes, ..Arena::default() };
+        let mut arena = Arena::default();
+        arena.kernel_page_bytes = kernel_page_bytes;
         let (mut records, freed): (Vec<_>, Vec<_>) =
             add_records(&mut arena, RECORDS).into_iter().partition(|record| record.page() % 37 == 5);
         freed.into_iter().for_each(|record| arena.free(record));
         records.extend(add_records(&mut arena, RECORDS / 2));
         arena.check_invariants();
         assert!(records.iter().all(|record| arena.record(*record).1 == BODY), "{kernel_page_bytes}");
-        (records, arena.live_bytes, arena.free_bytes, arena.empty)
+        (records, arena.live_bytes, arena.free_bytes, arena.empty.clone())
     };
     let expected = run(page_size::get());
     kernel_page_sizes().for_each(|bytes| assert_eq!(run(bytes), expected, "{bytes}"));

@@ -82,6 +82,15 @@ impl NameIndex {
         }
     }
 
+    /// The slots whose queues are not empty, ascending.
+    pub(super) fn slots(&self) -> impl Iterator<Item = u16> {
+        let pages = self.occupied.iter().enumerate().filter(|(_, bits)| **bits != 0);
+        pages.flat_map(|(page, bits)| {
+            let set = (0..PAGE_SLOTS).filter(move |bit| bits >> bit & 1 == 1);
+            set.map(move |bit| (page * PAGE_SLOTS + bit) as u16)
+        })
+    }
+
     /// The first entry that conflicts with `name`.
     #[inline]
     pub(super) fn first_conflict(&self, name: HoldName) -> Option<Entry> {

@@ -281,6 +281,11 @@ impl Queues {
         self.has_conflict(HoldName::of_slot(slot))
     }
 
+    /// The slots that a member other than a shared hold has or awaits.
+    pub(in crate::shard::machine) fn queued_slots(&self) -> impl Iterator<Item = u16> {
+        self.by_name.slots()
+    }
+
     /// Whether a new member with this name would have to wait.
     pub(super) fn has_conflict(&self, name: HoldName) -> bool {
         self.by_name.first_conflict(name).is_some() || self.is_shared(name)

@@ -93,12 +93,17 @@ impl PartitionMachine {
         self.awaited.reservations_on(names).next().is_some()
     }
 
-    pub(super) fn passage_of(&self, write: &[u8]) -> Passage {
+    /// The passage of an encoded write, which stands in the queues of the slots `queued`.
+    pub(super) fn passage_of(&self, write: &[u8], queued: &[HoldName]) -> Passage {
         if !self.awaited.has_reservations() {
             return Passage::Free;
         }
+        let mut names = self.reserved_names_of(write);
+        if self.may_use_any_slot(write, self.rules) {
+            names.extend_from_slice(queued);
+        }
         let mut most_fills = None;
-        for reservation in self.awaited.reservations_on(&self.reserved_names_of(write)) {
+        for reservation in self.awaited.reservations_on(&names) {
             if reservation.index != self.index {
                 return Passage::Closed;
             }

@@ -44,7 +44,7 @@ pub(super) fn whole_slots(names: &[HoldName]) -> Vec<HoldName> {
 
 /// What an encoded command may read or change in the partition of the slots `first..=last`, ascending.
 ///
-/// A command that only looks at all keys, such as KEYS, has no names. A script can touch only the slot of its keys.
+/// A command that only looks at all keys, such as KEYS, has no names. A script has the whole slots of its KEYS.
 pub(super) fn names_of(command: &[u8], (first, last): (u16, u16), tags: &ImpliedTags) -> CommandNames {
     let mut names = CommandNames::new();
     let extent = if command.starts_with(&(Command::Exec as u16).to_le_bytes())

@@ -9,6 +9,7 @@ mod keys;
 mod locks;
 mod long_holds;
 mod moment;
+mod other_slots;
 mod overlays;
 mod pieces;
 mod random;

@@ -11,6 +11,7 @@ use super::{LongClaim, OpId, Sender};
 use crate::shard::backpressure::may_return_data;
 use crate::shard::backup::is_backup_request;
 use crate::shard::machine::sessions::KeptReply;
+use crate::shard::machine::undo::BUSY_SLOT;
 use crate::shard::machine::{
     Answers, OpContext, Outcome, PartitionMachine, REPLY_GONE, ReadOutcome, Runner, Turns, may_run_script,
     next_seed,
@@ -18,13 +19,13 @@ use crate::shard::machine::{
 use crate::shard::reads::BYTES_PER_STEP;
 use crate::shard::skip::{self, LogPosition};
 use bytes::Bytes;
-use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_resp::{Command, Protocol, ReplyWriter, Scope};
 use ringfort_ring::{Slot, UNSHARDED_DATABASES};
 use ringfort_store::{KeyId, Name, Task};
 use ringfort_wire::distributed::{AttemptId, HoldName, StepAnswer};
 use ringfort_wire::entry::{OPS_MAX, Op, OpKind};
 use ringfort_wire::request::{CommandBody, Status};
-use ringfort_wire::script::name_slot;
+use ringfort_wire::script::{CROSSES_SLOTS, name_slot};
 
 /// The reply to a command whose slot is [stuck](super::queues::PATIENCE_MS).
 pub(in crate::shard) const SLOT_STUCK: &[u8] =
@@ -42,6 +43,8 @@ const READS_OF_ALL_KEYS: [Command; 8] = {
 
 /// Steps charged to the turn for each member that is executed, granted or dismissed.
 const MEMBER_STEPS: usize = 16;
+/// Most undeclared slots for which a script waits. It starts anew for each, so one that needs more is left to its proxy.
+const BUSY_SLOTS_MAX: usize = 8;
 
 /// A write that has left its queues to be executed.
 #[derive(Debug)]
@@ -80,6 +83,9 @@ pub(in crate::shard) struct QueuedRead {
     of_all_keys: Option<Command>,
     /// Whether the read has several slots, and is sent again if it has come ahead of a hold.
     is_judged: bool,
+    /// Whether the read needs several slots at one moment. They might never be free together, so a proxy sends it again as a
+    /// write, which keeps its place in their queues.
+    pub(in crate::shard) prefers_log: bool,
 }
 
 /// Whether a [`QueuedRead`] may be executed.
@@ -127,10 +133,11 @@ impl PartitionMachine {
         };
         let must_queue = match priority {
             Priority::Claim => self.is_any_held(&names),
-            // A guarded write gets its turn at once, and has a place to return to.
+            // A write that may meet a reserved key or a busy slot gets its turn at once, and has a place to return to.
             Priority::Normal => {
                 names.iter().any(|name| self.queues.has_conflict(*name))
-                    || self.passage_of(op.body) != Passage::Free
+                    || self.passage_of(op.body, &[]) != Passage::Free
+                    || self.may_use_any_slot(op.body, self.rules)
             }
         };
         must_queue.then(|| {
@@ -270,7 +277,7 @@ impl PartitionMachine {
         }
         let passage = match &member.operation {
             _ if member.priority == Priority::Claim => Passage::Free,
-            Operation::Write(command) => self.passage_of(command),
+            Operation::Write(command) => self.passage_of(command, &member.names),
             Operation::Hold(_) if self.meets_reservation(&member.names) => Passage::Closed,
             Operation::Hold(_) => Passage::Free,
         };
@@ -307,8 +314,10 @@ impl PartitionMachine {
             *seed = next_seed(*seed);
             let op_context = OpContext { seed: *seed, steps: turns.steps, location: None, position: OPS_MAX };
             let present_node = full_node.map(|node| std::mem::replace(&mut self.full_node, node));
+            self.awaited_slots.clone_from(&write.member.names);
             let outcome =
                 self.under_limit(limit, |machine| machine.execute_now(&write.op(), op_context, reply));
+            self.awaited_slots.clear();
             if let Some(node) = present_node {
                 self.full_node = node;
             }
@@ -334,6 +343,19 @@ impl PartitionMachine {
         let has_met_reserved_key = self.store.has_met_reserved_key();
         self.store.guard_reserved_keys(false);
         let reply = match reply {
+            &[BUSY_SLOT, low, high] => {
+                let slot = HoldName::of_slot(u16::from_le_bytes([low, high]));
+                let declared = names_of(&write.command, self.slots, self.store.implied_tags());
+                if self.queues.is_stuck(&[slot], self.log_time_ms) {
+                    SLOT_STUCK
+                } else if write.member.names.len() >= declared.len() + BUSY_SLOTS_MAX {
+                    CROSSES_SLOTS
+                } else {
+                    let WaitingWrite { id, mut member, .. } = write;
+                    member.names.insert(member.names.partition_point(|name| *name < slot), slot);
+                    return self.queues.join(id, member);
+                }
+            }
             [] if has_met_reserved_key => return self.queues.insert(write.id, write.member),
             [] if let Status::Done(try_again) = self.defer(&write.op(), turns) => try_again,
             reply => reply,
@@ -411,6 +433,9 @@ impl PartitionMachine {
             is_probe: is_backup_request(command),
             of_all_keys: name.filter(|name| READS_OF_ALL_KEYS.contains(name)),
             is_judged: has_several_slots && body.is_some_and(|body| body.wants_version()),
+            prefers_log: has_several_slots
+                && self.read_rules().spans_slots()
+                && name.is_some_and(|name| name != Command::Watch && name.spec().scope != Scope::Split),
         }
     }
 

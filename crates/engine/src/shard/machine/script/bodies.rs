@@ -8,13 +8,13 @@ use crate::shard::machine::{legacy, parse};
 use ringfort_lua::{Pool, Script, Sha};
 use ringfort_ordered::{OrderedMap, OrderedSet, sort};
 use ringfort_resp::{Command, ReplyWriter, Rules};
-use ringfort_session::script_cache::{Reach, Traits};
+use ringfort_session::script_cache::Traits;
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
 use ringfort_wire::script::{BODY_BYTES_MAX, BODY_TOO_LONG};
 use ringfort_wire::transaction::Commands;
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 
 /// Most bytes of loaded scripts: twenty times what a large job queue has. Each counts [`COST_BYTES`] more than its length.
 const LOADED_BYTES_MAX: usize = 8 << 20;
@@ -45,8 +45,6 @@ pub(super) struct Body {
     pub(super) hash: u64,
     sha: Sha,
     traits: Traits,
-    /// Filled when a session first asks about this script alone.
-    reach: OnceLock<Reach>,
 }
 
 /// A thread's script bodies, keyed by a fast hash of their text, so that a repeated EVAL needs no SHA1.
@@ -78,14 +76,8 @@ impl Body {
                 made.sweep_at = 2 * made.bodies.len();
             }
             let sha = Sha::of(text);
-            let body = Arc::new(Self {
-                text: text.into(),
-                name: sha.hex(),
-                hash,
-                sha,
-                traits: Traits::of(text),
-                reach: OnceLock::new(),
-            });
+            let body =
+                Arc::new(Self { text: text.into(), name: sha.hex(), hash, sha, traits: Traits::of(text) });
             made.bodies.insert(hash, Arc::downgrade(&body));
             Ok(body)
         })
@@ -268,11 +260,7 @@ impl Bodies {
         reply.array(1 + names.len() * Traits::COUNTS);
         reply.integer(1);
         for name in names {
-            let counts = self.find(name).map(|(body, is_loaded)| {
-                // Reading a text cannot pause. A session that is about to send a script asks about no other.
-                let reach = (names.len() == 1).then(|| *body.reach.get_or_init(|| Reach::of(&body.text)));
-                body.traits.with_reach(reach.unwrap_or_default()).integers(is_loaded)
-            });
+            let counts = self.find(name).map(|(body, is_loaded)| body.traits.counts(is_loaded));
             counts.unwrap_or_default().into_iter().for_each(|count| reply.integer(count));
         }
     }

@@ -1,13 +1,14 @@
-//! `redis.call` in a partition: confines a script's commands to its slot, and executes them on the store.
+//! `redis.call` in a partition: confines a script's commands to its slots, and executes them on the store.
 
 use super::super::transaction::is_usage;
 use super::super::undo::{self, Abort, Limit};
 use super::super::{OUT_OF_MEMORY, next_seed};
-use super::cross_slot::{cross_slots, sees_other_slots};
+use super::cross_slot::{cross_slots, needs_log, sees_other_slots};
 use super::effects::Effects;
-use super::{FirstSlot, Grant, ScriptContext};
-use crate::shard::machine::legacy;
+use super::{FirstSlot, Grant, NO_SLOT, OtherSlots, ScriptContext};
+use crate::shard::machine::{legacy, unchanged};
 use ringfort_lua::{Answered, Exceeded, Host, LogLevel};
+use ringfort_ordered::OrderedSet;
 use ringfort_resp::scan::{CursorFormat, check_cursor};
 use ringfort_resp::{
     Command, CommandSpec, Cursor, Protocol, ReplyWriter, ScanArgs, Scope, parse_i64, reply, sort_leaves_slot,
@@ -86,6 +87,9 @@ pub(super) struct Calls {
     script_context: ScriptContext,
     pub(super) grant: Grant,
     pub(super) client: ScriptClient,
+    other_slots: OtherSlots,
+    /// The slots that the script has used or declared, unless it has only the one that it started with.
+    pub(super) used_slots: OrderedSet<u16>,
     /// Once set, full memory no longer refuses commands, so that the script does not stop halfway.
     has_written: bool,
     /// Logical bytes of the partition before the last command.
@@ -125,6 +129,8 @@ impl Calls {
             script_context,
             grant,
             client,
+            other_slots: OtherSlots::None,
+            used_slots: OrderedSet::new(),
             has_written: false,
             bytes: store.logical_bytes(),
             work: 0,
@@ -132,6 +138,38 @@ impl Calls {
             effects: None,
             wait: None,
         }
+    }
+
+    /// Lets a script with these KEYS use more than its first slot.
+    #[inline]
+    pub(super) fn allow(&mut self, other_slots: OtherSlots, keys: &[&[u8]], store: &Store) {
+        if other_slots == OtherSlots::Declared && keys.len() > 1 {
+            let declared = keys.iter().map(|key| store.implied_tags().slot_of(key).0);
+            self.used_slots
+                .extend(declared.filter(|slot| (store.first_slot()..=store.last_slot()).contains(slot)));
+        }
+        self.other_slots = other_slots;
+    }
+
+    /// Lets the script use a slot other than its first. Returns what ends the run if it may not.
+    fn enter(&mut self, slot: u16, keyspace: &Keyspace<'_>) -> CallStart {
+        let context = &mut self.script_context;
+        match (&self.other_slots, context.slot) {
+            (OtherSlots::AllBut(busy), _) if busy.binary_search(&slot).is_ok() => {
+                let wait = || Wait::Abort(Abort::new(Limit::BusySlot(slot), b""));
+                return Ok(Some(keyspace.read_context().map_or_else(wait, |_| needs_log())));
+            }
+            (OtherSlots::AllBut(_), first) => {
+                context.slot = first.filter(|first| *first != NO_SLOT).or(Some(slot));
+                self.used_slots.insert(slot);
+            }
+            _ if self.used_slots.contains(&slot) => {}
+            (_, Some(_)) if context.may_cross_slots => return Ok(Some(cross_slots())),
+            (_, Some(_)) => return Err(OTHER_SLOT),
+            (_, None) if self.may_adopt(slot, keyspace.store()) => self.script_context.slot = Some(slot),
+            (_, None) => return Ok(Some(Wait::Elsewhere(slot))),
+        }
+        Ok(None)
     }
 
     /// Steps per slice.
@@ -199,6 +237,7 @@ impl Calls {
             && let Some(sequence) = Sequence::of(self.client.database, self.script_context.slot.map(Slot))
         {
             reports::put_sequence(&mut self.client.published, publishes.sequence(sequence), false);
+            reports::put_further_sequences(&mut self.client.published, self.used_slots.iter().copied());
         }
     }
 
@@ -223,17 +262,19 @@ impl Calls {
         UNSHARDED_DATABASES.contains(&self.client.database)
     }
 
-    /// Whether the cluster is unsharded, and the script's partition alone can execute a command that may use any key.
+    /// Whether the script's partition alone can execute a command that may use any key.
     #[cold]
     fn has_all_keys_for(&self, command: Command, tags: &ImpliedTags) -> bool {
-        !tags.is_sharded()
-            && match command {
-                // A `Try` can flush or swap only if the proxy sends that command by itself.
-                Command::FlushDb => self.effects.is_none(),
-                // Without the mark, the script is in database 16 or above, or comes from a cluster port.
-                Command::SwapDb => self.effects.is_none() && self.script_context.may_cross_slots,
-                _ => matches!(command, Command::Keys | Command::Scan | Command::DbSize | Command::RandomKey),
-            }
+        let has_one_slot = !tags.is_sharded();
+        match command {
+            Command::Keys | Command::Scan | Command::DbSize => has_one_slot || self.other_slots.are_all(),
+            Command::RandomKey => has_one_slot,
+            // A `Try` can flush or swap only if the proxy sends that command by itself.
+            Command::FlushDb => has_one_slot && self.effects.is_none(),
+            // Without the mark, the script is in database 16 or above, or comes from a cluster port.
+            Command::SwapDb => has_one_slot && self.effects.is_none() && self.script_context.may_cross_slots,
+            _ => false,
+        }
     }
 
     /// Executes a command that needs no key.
@@ -247,6 +288,9 @@ impl Calls {
         let (ScriptContext { rules, may_cross_slots, .. }, start) = (self.script_context, reply.len());
         match (command, self.client.execute(tags, command, args, reply)) {
             (Command::Info | Command::PubSub, _) if may_cross_slots => Ok(Some(cross_slots())),
+            (Command::Publish | Command::SPublish, _) if self.script_context.is_tried => {
+                Ok(Some(needs_log()))
+            }
             // No replica knows the subscribers, so the count is true only if the script discards it.
             (Command::Publish | Command::SPublish, Ok(()))
                 if may_cross_slots || rules.checks_publish_counts() =>
@@ -375,18 +419,24 @@ impl Slice<'_, '_> {
             (_, Command::FlushAll) if calls.is_unsharded() => return Err(NO_FLUSHALL),
             _ => return Err(NOT_ALLOWED),
         }
-        // All keys must share one slot. A script that was given no keys adopts the slot of its first one.
+        let mut first_slot = None;
         for key in spec.keys_among(words.len(), |i| words[i]) {
             let slot = store.implied_tags().slot_in(calls.client.database, words[key]).0;
             calls.work += words[key].len() / KEY_BYTES_PER_STEP;
-            match calls.script_context.slot {
-                Some(own) if own == slot => {}
-                Some(_) if calls.script_context.may_cross_slots => return Ok(Some(cross_slots())),
-                Some(_) => return Err(OTHER_SLOT),
-                None if calls.may_adopt(slot, store) => calls.script_context.slot = Some(slot),
-                None => return Ok(Some(Wait::Elsewhere(slot))),
+            first_slot = first_slot.or(Some(slot));
+            if calls.script_context.slot != Some(slot)
+                && let Some(end) = calls.enter(slot, self.keyspace)?
+            {
+                return Ok(Some(end));
             }
         }
+        if spec.is_write
+            && let Keyspace::Read(store, context, expired) = self.keyspace
+        {
+            let write = (calls.client.database, command, args);
+            return Ok((!unchanged::answer(store, write, context, reply, expired)).then(needs_log));
+        }
+        let store = self.keyspace.store();
         // A `Try` removes due keys before its first command. The proxy names this one in a `Try` of its own.
         if calls.effects.is_some() && Moment::finds_due(store, calls.client.database, command, args) {
             return Ok(Some(cross_slots()));
@@ -417,13 +467,20 @@ impl Slice<'_, '_> {
         if matches!(command, Command::Sort | Command::SortRo)
             && let Some(args) = calls.client.mark_sort(args)
         {
-            return Ok(self.execute(spec, &args, reply).map(Wait::Task));
+            return Ok(self.execute(spec, &args, first_slot, reply).map(Wait::Task));
         }
-        Ok(self.execute(spec, args, reply).map(Wait::Task))
+        Ok(self.execute(spec, args, first_slot, reply).map(Wait::Task))
     }
 
-    fn execute(&mut self, spec: &CommandSpec, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Option<Task> {
-        let ScriptContext { now_ms, seed, steps, slot, .. } = self.calls.script_context;
+    /// Executes a command, whose first key is in `slot`.
+    fn execute(
+        &mut self,
+        spec: &CommandSpec,
+        args: &[&[u8]],
+        slot: Option<u16>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> Option<Task> {
+        let ScriptContext { now_ms, seed, steps, .. } = self.calls.script_context;
         let (command, database) = (spec.command, self.calls.client.database);
         match self.keyspace {
             Keyspace::Logged(store) => {
@@ -468,7 +525,7 @@ impl Slice<'_, '_> {
         if self.keyspace.store().implied_tags().only_slot(self.calls.client.database).is_none() {
             return self.scan_sharded(&args, reply);
         }
-        let task = self.execute(Command::Scan.spec(), &args, reply);
+        let task = self.execute(Command::Scan.spec(), &args, None, reply);
         debug_assert!(task.is_none(), "a step of a scan is short");
     }
 
@@ -490,7 +547,7 @@ impl Slice<'_, '_> {
         if let Some(cursor) = &cursor {
             args[0] = cursor.as_bytes();
         }
-        let task = self.execute(Command::Scan.spec(), &args, reply);
+        let task = self.execute(Command::Scan.spec(), &args, None, reply);
         debug_assert!(task.is_none(), "a step of a scan is short");
         let whole = reply.split_off(start);
         let batch = reply::array_elements(&whole).and_then(|parts| {

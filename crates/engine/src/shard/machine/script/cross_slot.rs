@@ -1,4 +1,4 @@
-//! Decides when a script needs more than its slot, so that its proxy must run it as a distributed transaction.
+//! Decides when a script needs more than [its slots](super::OtherSlots), so that its proxy must run it as a distributed transaction.
 //!
 //! Such a script *crosses slots*. The partition undoes it, or the EXEC that contains it, and answers [`CROSSES_SLOTS`]. Only a script that
 //! its proxy has [marked](ringfort_wire::request::CommandBody::mark_cross_slot) can cross slots. Any other gets an error from the
@@ -31,6 +31,12 @@ pub(super) fn for_count(may_cross_slots: bool) -> Wait {
 #[cold]
 pub(super) fn cross_slots() -> Wait {
     Wait::Abort(Abort::new(Limit::Slot, b""))
+}
+
+/// Ends the run of a script that cannot go on as a read, even inside `pcall`.
+#[cold]
+pub(super) fn needs_log() -> Wait {
+    Wait::Abort(Abort::new(Limit::NeedsLog, b""))
 }
 
 /// Whether KEYS, SCAN, DBSIZE or RANDOMKEY can find keys outside `slot`, the slot of the script.

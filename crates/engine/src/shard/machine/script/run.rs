@@ -193,7 +193,12 @@ impl ScriptRun {
             exhausted.insert(grant.script, script_context.now_ms);
         }
         Pool::local(|pool| pool.give_back(self.engine));
-        Ended { units: units + grant.start_steps as u64, abort: self.abort, effects }
+        Ended {
+            units: units + grant.start_steps as u64,
+            abort: self.abort,
+            effects,
+            slots: self.calls.used_slots,
+        }
     }
 
     /// Prepares the run for further turns. `read` is `None` for a logged script.

@@ -1,7 +1,7 @@
 //! One run of a transaction, command by command.
 
 use super::super::out_of_memory::GrowthLimit;
-use super::super::script::{Begun, Ended, InTransaction, Keyspace, Suspended, hiding_expired};
+use super::super::script::{Begun, Ended, InTransaction, Keyspace, OtherSlots, Suspended, hiding_expired};
 use super::super::undo::{self, Abort, Limit};
 use super::super::{PartitionMachine, SLICES_PER_TURN, costs, next_seed};
 use super::batch_guard::BatchGuard;
@@ -55,6 +55,8 @@ pub(super) struct ExecRun {
     has_import_failed: bool,
     /// Messages published by the transaction's scripts.
     published: Vec<u8>,
+    /// The slots in which the run is numbered if it publishes, in any order.
+    pub(super) slots: Vec<u16>,
     /// The number of commands that have begun, if the session must know to which of them each message belongs.
     begun: Option<usize>,
     /// The writes so far, if this is a [dry run](super::dry_run).
@@ -95,6 +97,7 @@ impl ExecRun {
             is_too_large: false,
             has_import_failed: false,
             published: Vec::new(),
+            slots: Vec::new(),
             begun: None,
             tried: None,
         }
@@ -113,8 +116,17 @@ impl ExecRun {
         }
     }
 
-    /// Lets the reply get a sequence number even if no script publishes.
-    pub(super) fn ask_for_sequence_number(&mut self, sequence: Sequence, rules: Rules) {
+    /// Whether the run may need sequence numbers.
+    pub(super) fn may_publish(&self) -> bool {
+        self.scripts.is_some() || !self.published.is_empty()
+    }
+
+    /// Lets the reply get a sequence number even if no script publishes. `sequence` is `None` if no command names a key.
+    pub(super) fn ask_for_sequence_number(&mut self, sequence: Option<Sequence>, rules: Rules) {
+        let Some(sequence) = sequence else {
+            // If a script uses a key after all, the proxy must number the run.
+            return self.scripts.iter_mut().for_each(|scripts| scripts.other_slots = OtherSlots::None);
+        };
         reports::put_sequence(&mut self.published, sequence, rules.keeps_unconfirmed_runs());
         self.begun = rules.shares_holds().then_some(0);
     }
@@ -266,6 +278,7 @@ impl ExecRun {
                 if self.is_too_large {
                     reply.error(legacy::REPLIES_LOST);
                 }
+                reports::put_further_sequences(&mut self.published, self.slots.drain(..));
                 carried::wrap(&self.published, reply.buffer(), self.start);
                 return Ok(true);
             };
@@ -371,6 +384,7 @@ impl ExecRun {
         }
         self.batch_guard.iter().try_for_each(|guard| guard.check_script(&out[start..]))?;
         self.work += ended.units;
+        self.slots.extend(ended.slots);
         match (&mut self.tried, &mut self.scripts, ended.effects) {
             // The messages stay with the script's reply, so that the proxy can order them among those of other partitions.
             (Some(tried), Some(scripts), Some(effects)) => scripts.keep_effects(*effects, &mut tried.bytes),

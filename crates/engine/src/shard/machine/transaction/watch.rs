@@ -17,11 +17,6 @@ use ringfort_wire::transaction::{WatchedKey, WatchedVersion};
 /// operations are needed.
 pub(in crate::shard::machine) const WATCH_MS: u64 = 300_000;
 
-/// Most keys of one WATCH. If a new generation starts between its `Track` and its answer, the WATCH needs another
-/// `Track`. This limit leaves three quarters of that generation to other clients, so that the second attempt succeeds.
-pub(super) const WATCH_KEYS_MAX: usize = 16_384;
-const _: () = assert!(4 * WATCH_KEYS_MAX <= Store::TRACKED_NAMES_MAX);
-
 /// Steps charged to the turn for each name of a `Track`.
 const NAME_STEPS: usize = 16;
 
@@ -29,6 +24,12 @@ const NAME_STEPS: usize = 16;
 const FIELD_DELETIONS_MAX: usize = 256;
 
 impl PartitionMachine {
+    /// Most keys of one WATCH. If a new generation starts between its `Track` and its answer, the WATCH needs another
+    /// `Track`. This limit leaves three quarters of that generation to other clients, so that the second attempt succeeds.
+    pub(super) fn watch_keys_max(&self) -> usize {
+        self.store.tracked_names_max() / 4
+    }
+
     /// Applies a `Track` with its body. Returns the steps that it spent.
     pub(in crate::shard::machine) fn apply_track(&mut self, body: &[u8]) -> usize {
         if !self.rules.has_exact_watch() {
@@ -79,7 +80,7 @@ impl PartitionMachine {
     pub(in crate::shard) fn track_body(command: &[u8]) -> Vec<u8> {
         let Some((body, _, keys)) = parse(command) else { return Vec::new() };
         let names = keys.iter().map(|key| Name { key, database: body.database() });
-        Store::encode_tracked_names(names.take(WATCH_KEYS_MAX))
+        Store::encode_tracked_names(names)
     }
 
     /// Executes WATCH.
@@ -90,8 +91,8 @@ impl PartitionMachine {
         keys: &[&[u8]],
         reply: &mut ReplyWriter<'_>,
     ) -> ReadOutcome {
-        if keys.len() > WATCH_KEYS_MAX {
-            let max = WATCH_KEYS_MAX;
+        let max = self.watch_keys_max();
+        if keys.len() > max {
             reply.error(&format!(
                 "ERR WATCH takes at most {max} keys of one partition; use several WATCH commands"
             ));

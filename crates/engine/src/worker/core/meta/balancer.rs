@@ -1,22 +1,32 @@
-//! Lets the meta group's leader act on the use that the nodes announce: a node that is nearly full gives a replica away, and a
-//! busy worker gives leaderships away.
+//! Lets the meta group's leader act on the use that the nodes announce: an only partition that has grown large splits, a node
+//! that is nearly full gives a replica away, and a busy worker gives leaderships away.
 
 use crate::shard::Machine;
 use crate::worker::core::{Context, HOUSEKEEPING_TICKS};
 use crate::worker::worker_of;
 use ringfort_cluster::meta::down::relief;
 use ringfort_cluster::meta::load::{Owner, transfers};
+use ringfort_cluster::meta::plan::split::PARTITION_BYTES_MAX;
+use ringfort_cluster::meta::split;
 use ringfort_resp::level::OLDEST_SERVED;
-use ringfort_ring::{Move, NodeId, PartitionId};
+use ringfort_ring::{Move, NodeId, PartitionCount, PartitionId};
+use ringfort_wire::map::split::SplitStep;
 use ringfort_wire::{ClusterMap, GroupId, MetaChange};
 
 /// Ticks after a change of leaders until the workers' means of the last minute show its effect (70 s).
 const REST_TICKS: u64 = 70 * HOUSEKEEPING_TICKS;
 
+/// Ticks until a split that was cancelled is tried again (10 s). Each attempt can make clients wait for a second, so the time doubles.
+const SPLIT_REST_TICKS: u64 = 10 * HOUSEKEEPING_TICKS;
+const SPLIT_DOUBLINGS_MAX: u32 = 8;
+
 /// What the meta group's leader remembers of its last moves.
 #[derive(Debug, Default)]
 pub(super) struct Balancer {
     rests_until: u64,
+    next_split_at: u64,
+    /// The splits that this leader has announced.
+    splits: u32,
 }
 
 impl Balancer {
@@ -29,7 +39,33 @@ impl Balancer {
             _ => None,
         };
         let Some(map) = map else { return Vec::new() };
-        give_replica_away(cx, map).map_or_else(|| self.move_leaders(cx, map), |change| vec![change])
+        let change = self.split_large_partition(cx, map).or_else(|| give_replica_away(cx, map));
+        change.map_or_else(|| self.move_leaders(cx, map), |change| vec![change])
+    }
+
+    fn split_large_partition(&mut self, cx: &Context, map: &ClusterMap) -> Option<MetaChange> {
+        if map.partitions != PartitionCount::ONE || cx.time.ticks() < self.next_split_at {
+            return None;
+        }
+        let bytes = cx.shared.leaders.sizes(map.splits()).first().copied().flatten()?;
+        let is_due = bytes > crate::failpoint::limit("partition_bytes", PARTITION_BYTES_MAX)
+            && map.sizing().are_partitions_auto
+            && map.implied_tags().is_sharded();
+        // Clients would wait for an attempt that cannot succeed.
+        let is_possible = || {
+            map.split_attempt().is_none()
+                && split::obstacle(map).is_none()
+                && map.nodes.iter().all(|node| workers(cx, &node.id).is_some())
+        };
+        if !is_due || !is_possible() {
+            return None;
+        }
+        self.next_split_at = cx.time.ticks() + (SPLIT_REST_TICKS << self.splits.min(SPLIT_DOUBLINGS_MAX));
+        self.splits += 1;
+        let text = format!("the one partition holds {} MiB, so it splits", bytes >> 20);
+        ringfort_net::cluster_event!(INFO, Move, text, bytes);
+        let (number, partitions) = (map.last_split_number() + 1, PartitionCount::FEW);
+        Some(MetaChange::Split(SplitStep::Announce { number, partitions }))
     }
 
     fn move_leaders(&mut self, cx: &Context, map: &ClusterMap) -> Vec<MetaChange> {

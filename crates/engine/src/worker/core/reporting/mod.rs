@@ -20,7 +20,7 @@ use crate::worker::status::{DatabaseSizes, WorkerStatus};
 use announcements::Announcements;
 use digests::Digests;
 use largest_keys::Search;
-use ringfort_wire::map::split::FACTOR_MAX;
+use ringfort_wire::map::split::FIRST_FACTOR_MAX;
 use stats::RateSample;
 
 /// The last reports of one worker, and the searches for the next ones.
@@ -78,7 +78,7 @@ impl Reporting {
     /// Publishes the status of the replicas to the node.
     pub(super) fn publish(&mut self, cx: &Context) {
         self.announcements.publish_totals(cx);
-        let stripes = cx.groups.iter().map(Group::stripes).min().unwrap_or(FACTOR_MAX);
+        let stripes = cx.groups.iter().map(Group::stripes).min().unwrap_or(FIRST_FACTOR_MAX);
         cx.shared.splits.publish_stripes(cx.options.worker, stripes);
         let groups = || cx.groups.iter();
         let replicas = ReplicaStatuses {

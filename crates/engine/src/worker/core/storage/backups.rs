@@ -9,12 +9,13 @@ use super::Storage;
 use super::diskless::Retention;
 use super::snapshots::cause;
 use crate::log::{LogError, Pinned, parse_stored_id, stored_id};
+use crate::shard::backup::Probe;
 use crate::shard::raft::TICK_MS;
-use crate::shard::{Origin, Ports as _, Submission, machine};
+use crate::shard::{Machine, Origin, Ports as _, Submission, machine};
 use crate::worker::core::{Context, Job, Replicas};
 use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Protocol, ReplyWriter};
-use ringfort_ring::PartitionId;
+use ringfort_ring::{PartitionCount, PartitionId};
 use ringfort_wire::GroupId;
 use ringfort_wire::backup::{PIECE_BYTES_MAX, Request};
 use ringfort_wire::map::split::{splits_of, without_splits};
@@ -41,6 +42,10 @@ enum Refusal {
     NoReplica,
     #[error("TRYAGAIN this replica has not reached the cut yet")]
     Behind,
+    #[error("TRYAGAIN this replica is busy with a snapshot or a long command")]
+    Writing,
+    #[error("MISCONF the disk has no room for a snapshot")]
+    NoRoom,
     #[error("ERR the number of partitions has changed")]
     OtherCount,
     #[error("ERR this replica is still writing its first snapshot after a split")]
@@ -154,11 +159,9 @@ impl Storage {
         let number = request.map_or(0, |(partition, _)| partition.0);
         let stored = stored_id(GroupId::of(PartitionId(without_splits(number))).0, splits_of(number));
         let reply = match request.map(|(_, request)| request) {
-            Some(Request::Probe | Request::Pause | Request::Resume | Request::Compact)
-                if stored != cx.stored_id(id.0) =>
-            {
-                Err(Refusal::OtherCount)
-            }
+            Some(
+                Request::Probe | Request::Pause | Request::Snapshot | Request::Resume | Request::Compact,
+            ) if stored != cx.stored_id(id.0) => Err(Refusal::OtherCount),
             // A write that its leader alone has acknowledged may still be queued, or wait for a slot.
             Some(Request::Probe) => {
                 return Some(Submission { is_after_queued: true, ..command });
@@ -175,6 +178,7 @@ impl Storage {
                 }
                 Ok(OK.to_vec())
             }
+            Some(Request::Snapshot) => self.snapshot_now(cx, id.0),
             Some(Request::Compact) => Ok(integer(
                 (self.prepare_for_backup(cx, id.0) || self.shorten_log(cx, replicas, id.0)).into(),
             )),
@@ -196,6 +200,28 @@ impl Storage {
         };
         cx.ports.reply_bytes(origin, &reply.unwrap_or_else(|error| format!("-{error}\r\n").into_bytes()));
         None
+    }
+
+    /// Begins a snapshot of a group's present state, unless there is one. Returns the probe of that state.
+    fn snapshot_now(&mut self, cx: &mut Context, id: u16) -> Result<Vec<u8>, Refusal> {
+        self.prepare_for_backup(cx, id);
+        let group = cx.groups.get(id).ok_or(Refusal::NoReplica)?;
+        let index = group.raft().applied_index();
+        if group.needs_snapshot(index) && !group.is_writing_snapshot() {
+            if !self.disk_space.can_compact(group.next_snapshot().bytes) {
+                return Err(Refusal::NoRoom);
+            }
+            self.begin_snapshot_of(cx, id).map_err(Refusal::Unreadable)?;
+        }
+        let group = cx.groups.get(id).ok_or(Refusal::NoReplica)?;
+        let is_begun =
+            group.snapshot_in_progress().map_or_else(|| !group.needs_snapshot(index), |begun| begun == index);
+        let (Machine::Partition(machine), true) = (group.machine(), is_begun && !group.is_busy()) else {
+            return Err(Refusal::Writing);
+        };
+        let mut probe = Vec::new();
+        Probe::write(machine, group.incarnation(), index, &mut probe);
+        Ok(probe)
     }
 
     /// Requests a snapshot if the group's log would take much longer to replay than its data to load. Returns whether it
@@ -235,11 +261,15 @@ impl Storage {
         if replicas.is_unsaved_child(cx, self, group) {
             return Err(Refusal::Unsaved);
         }
-        if self.prepare_for_backup(cx, group) {
-            return Err(Refusal::Gone);
-        }
+        let lacks_snapshot = self.prepare_for_backup(cx, group);
         let group = cx.groups.get(group).ok_or(Refusal::NoReplica)?;
-        if group.incarnation() != incarnation || self.snapshots.files().index_of(id) > index {
+        // The snapshot spares the backup a copy of all data in its memory.
+        let is_only = cx.ports.map.as_ref().is_some_and(|map| map.partitions == PartitionCount::ONE);
+        if is_only && group.snapshot_in_progress() == Some(index) {
+            return Err(Refusal::Writing);
+        }
+        if lacks_snapshot || group.incarnation() != incarnation || self.snapshots.files().index_of(id) > index
+        {
             return Err(Refusal::Gone);
         }
         // Raft may know an entry that the file lacks, or where the file still has one of a deposed leader. Equal terms at

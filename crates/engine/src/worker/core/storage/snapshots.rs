@@ -416,6 +416,17 @@ impl Storage {
         Ok(())
     }
 
+    /// Starts a snapshot of a group ahead of all waiting ones, unless another one is being built.
+    pub(super) fn begin_snapshot_of(&mut self, cx: &mut Context, id: u16) -> Result<(), LogError> {
+        if self.snapshots.building.is_none() {
+            self.snapshots.wanted.retain(|&wanted| wanted != id);
+            self.snapshots.wanted.push_front(id);
+            self.begin_snapshot(cx)?;
+            self.snapshots.wanted.retain(|&wanted| wanted != id);
+        }
+        Ok(())
+    }
+
     /// Starts a snapshot of the next waiting group. Returns whether one was started.
     fn begin_snapshot(&mut self, cx: &mut Context) -> Result<bool, LogError> {
         // Creating the file would block the worker on a stalled disk.

@@ -61,7 +61,7 @@ fn a_long_read_keeps_its_time_when_others_are_answered_before_it() {
 #[test]
 fn a_split_command_is_known_by_its_name_and_its_number_of_keys() {
     let client = &mut Client::new().warmed_up();
-    client.send(&format!("SET a 1;DEL b;DEL{};DEL c", " k".repeat(999)));
+    client.send(&format!("SET a 1;DEL b;DEL{};DEL d", " k".repeat(999)));
     client.report(100_000, Command::Del, "only some keys", 100_000);
     client.answer_last(&ones(4));
     assert!(client.slow_log().starts_with("DEL k k ") && client.slow_log().ends_with(") 100"));

@@ -6,7 +6,6 @@
 use super::*;
 use ringfort_resp::reply::{array_elements, frame_len, integer};
 use ringfort_testing::Rng;
-use ringfort_wire::script::CROSSES_SLOTS;
 
 const KEYS: [&str; 5] = ["{t}a", "{t}b", "x", "y", "z"];
 
@@ -36,9 +35,7 @@ struct Request {
     accesses: Vec<Access>,
     is_exec: bool,
     is_batch: bool,
-    may_cross_slots: bool,
     wants_version: bool,
-    body: Vec<u8>,
     sent_at: usize,
     reply: Option<(Freshness, Vec<u8>)>,
 }
@@ -155,17 +152,13 @@ impl World {
     fn take_requests(&mut self) {
         while let Some(command) = self.client.session.next(&self.client.host) {
             assert!(self.requests.iter().all(|open| open.ticket != command.ticket), "a ticket is sent twice");
-            let mut body = Vec::new();
-            command.encode(&mut body);
             self.requests.push(Request {
                 ticket: command.ticket,
                 slots: command.slots,
                 accesses: accesses_of(&command),
                 is_exec: command.spec.command == Command::Exec,
                 is_batch: command.is_batch(),
-                may_cross_slots: command.slots != Slots::Many && show(&command).contains("eval"),
                 wants_version: command.wants_version(),
-                body,
                 sent_at: self.writes.len(),
                 reply: None,
             });
@@ -190,9 +183,6 @@ impl World {
             request.reply = Some(self.execute(&request));
             return self.requests.insert(i, request);
         };
-        if reply == CROSSES_SLOTS {
-            return self.client.session.answer_cross_slot(request.ticket, &request.body);
-        }
         let is_failure = reply.starts_with(b"-CLUSTERDOWN") || reply.starts_with(b"-ERR outcome unknown");
         let writes = request.accesses.iter().filter_map(|access| match access {
             Access::Write(_, command) if is_failure => {
@@ -215,7 +205,6 @@ impl World {
                 failed(Failure::Unknown).into_bytes()
             }
             2..12 if request.is_batch => b"-EXECABORT Transaction discarded because of: OOM\r\n".to_vec(),
-            12..22 if request.may_cross_slots => CROSSES_SLOTS.to_vec(),
             _ if request.wants_version => return self.read_with_version(request),
             _ => self.apply(request),
         };

@@ -1,7 +1,6 @@
 //! Writes that travel as one EXEC.
 
 use super::*;
-use ringfort_wire::script::CROSSES_SLOTS;
 
 const TOO_LARGE: &str =
     "-EXECABORT Transaction discarded because of: ERR too large. Nothing was changed.\r\n";
@@ -71,14 +70,6 @@ fn a_refusal_that_took_long_is_not_risked_again() {
     client.send(&["INCR a"; 8].join(";"));
     client.set_now(1_000_000);
     assert_eq!([client.answer_last(TOO_LARGE), client.answer_last(ONE)], ["incr a"; 2]);
-}
-
-#[test]
-fn a_script_that_crosses_slots_takes_its_exec_to_the_coordinator() {
-    let client = &mut Client::new();
-    assert_eq!(client.send("SET a 1;EVAL script 1 a;GET b"), "[set a, eval a]");
-    assert_eq!(client.answer_last(str::from_utf8(CROSSES_SLOTS).unwrap()), "[set a, eval a]+");
-    assert_eq!([client.answer_last(&ones(2)), client.output()], ["get b", ":1 :1"]);
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! From level 7 on, EXEC fails exactly when a watched key has changed.
 
 use super::*;
-use crate::shard::machine::transaction::watch::WATCH_KEYS_MAX;
 use ringfort_ordered::OrderedMap;
 use ringfort_store::Evictor;
 
@@ -42,21 +41,25 @@ fn a_name_needs_one_track_in_a_generation() {
 
 #[test]
 fn a_watch_of_too_many_keys_is_refused() {
-    let mut p = Partition::new(usize::MAX);
-    p.write(&command("SET k v"));
-    let refused = p.read(&command(&format!("WATCH{}", " k".repeat(WATCH_KEYS_MAX + 1))));
-    assert!(refused.starts_with("-ERR WATCH takes at most 16384 keys"), "{refused}");
-    assert!(!p.machine.store.is_tracking());
+    for (last_slot, keys_max) in [(8191, 16_384), (16_383, 262_144)] {
+        let mut p = Partition { machine: PartitionMachine::new(0, last_slot), ..Partition::new(usize::MAX) };
+        p.write(&command("SET k v"));
+        let refused = p.read(&command(&format!("WATCH{}", " k".repeat(keys_max + 1))));
+        assert!(refused.starts_with(&format!("-ERR WATCH takes at most {keys_max} keys")), "{refused}");
+        assert!(!p.machine.store.is_tracking());
+    }
 }
 
 #[test]
 fn the_largest_watch_is_answered_while_others_watch_new_keys() {
-    let mut p = Partition::new(usize::MAX);
+    let mut p = Partition { machine: PartitionMachine::new(0, 8191), ..Partition::new(usize::MAX) };
     let mut hashes = (0u64..).flat_map(u64::to_le_bytes);
     let mut others = |count: usize| hashes.by_ref().take(8 * count).collect::<Vec<_>>();
     // The first `Track` of the WATCH just fills the young generation.
-    p.log(OpKind::Track, &others(Store::TRACKED_NAMES_MAX - WATCH_KEYS_MAX));
-    let keys: Vec<String> = (0..WATCH_KEYS_MAX).map(|n| n.to_string()).collect();
+    p.write(&command("SET k v"));
+    let keys_max = p.machine.watch_keys_max();
+    p.log(OpKind::Track, &others(p.machine.store.tracked_names_max() - keys_max));
+    let keys: Vec<String> = (0..keys_max).map(|n| format!("{{k}}{n}")).collect();
     let watch = command(&format!("WATCH {}", keys.join(" ")));
     let answers = [(); 2].map(|()| {
         p.log(OpKind::Track, &PartitionMachine::track_body(&watch));
