@@ -87,7 +87,7 @@ def checked(cluster: Cluster, rate: int, *workloads: str) -> Iterator[None]:
 @contextlib.contextmanager
 def three_nodes(nodes_max: int, keys: int, flags: argparse.Namespace) -> Iterator[Cluster]:
     """Three nodes with the defaults, and a proxy. The keys are verified at the end, and the logs stay after a failure."""
-    section = {"name": "growing", "leaders": None, "durability": flags.durability}
+    section = {"name": "growing", "leaders": None, "partitions": None, "durability": flags.durability}
     with Cluster(section, spare_nodes=nodes_max - 3, is_large=True) as cluster:
         describe(cluster, 3, None, flags.workers)
         cluster.start("proxy")

@@ -35,8 +35,8 @@ NODE_PORTS = {"client": 0, "peer": 1, "proxy": 2, "metrics": 3, "sentinel": 3}
 class Cluster:
     """Nothing restarts a process that ends. The end of a `with` block kills all processes.
 
-    `keys` are those of `[cluster]`, and None leaves one out. Unless they say otherwise, writes are buffered and leaders spread,
-    so that figures do not depend on the disk or on a version's default.
+    `keys` are those of `[cluster]`, and None leaves one out. Unless they say otherwise, writes are buffered, and the leaders
+    of 32 partitions are spread, so that figures do not depend on the disk or on a version's default.
     Nodes are named n1, n2 and so on, and there are ports for `spare_nodes` more.
     Without `folder`, the cluster gets a temporary one, which stays after a failure. If `is_large`, the nodes' data never stays.
     """
@@ -45,7 +45,7 @@ class Cluster:
         self, keys: Mapping[str, object], nodes: Sequence[str] = NODES, *, spare_nodes: int = 0, is_large: bool = False,
         binary: Path | None = None, folder: Path | None = None, host: str = HOST, first_port: int = 0,
     ) -> None:
-        self.keys = {"durability": "buffered", "leaders": os.environ.get("LEADERS", ""), **keys}
+        self.keys = {"durability": "buffered", "leaders": os.environ.get("LEADERS", ""), "partitions": 32, **keys}
         self.nodes = nodes
         self.node_ports = ["client", "peer", "proxy", "metrics"]
         self.host = host
