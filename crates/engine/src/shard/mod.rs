@@ -84,7 +84,7 @@ use machine::PartitionMachine;
 use machine::script::Running;
 use membership::{Step, Wanted};
 use memory::Memory;
-use raft::{EntryReader, FastMessage, Message, Raft, Start};
+use raft::{EntryReader, Message, Raft, Start};
 use reads::Reads;
 use ringfort_cluster::meta::MetaMachine;
 use ringfort_cluster::meta::leaders::Tier;
@@ -221,10 +221,6 @@ pub trait Ports {
     }
     /// Sends a Raft message to a replica on node `to`.
     fn send(&mut self, group: GroupId, incarnation: u32, to: &NodeId, message: &Message);
-    /// Like [`Ports::send`], for an ordinary entry or its acknowledgement.
-    fn send_fast(&mut self, group: GroupId, incarnation: u32, to: &NodeId, message: &FastMessage<'_>) {
-        self.send(group, incarnation, to, &message.to_message());
-    }
 }
 
 /// The replicated state machine of a group.

@@ -7,7 +7,6 @@
 //! - a restarted voter that withholds its vote for one election timeout, since a leader's lease may still rely on it;
 //! - our own codec for messages (the crate's protobuf parser never sees outside bytes);
 //! - a driver that lends entries and keeps its buffers (`rounds`), in place of the crate's `RawNode`;
-//! - a path around the crate for ordinary entries and their acknowledgements (`fast_path`);
 //! - large entries and catch-up that wait for the worker (`bulk`);
 //! - a storage that keeps recent entries in memory and reads older ones back from the log.
 //!
@@ -16,7 +15,6 @@
 mod bulk;
 mod convert;
 mod divergence;
-mod fast_path;
 mod fitness;
 mod members;
 mod message;
@@ -42,7 +40,6 @@ use std::rc::Rc;
 
 pub(crate) use bulk::BulkProgress;
 pub(super) use divergence::Fingerprint;
-pub use fast_path::FastMessage;
 pub use message::{Message, Promise};
 pub(crate) use rounds::{Committed, Round};
 pub use state::Follower;

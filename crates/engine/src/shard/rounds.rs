@@ -1,6 +1,6 @@
 //! A group's share of one worker round: what is appended to the log, what is sent and when, and what is applied.
 
-use super::raft::{self, Committed, FastMessage, Message, Round};
+use super::raft::{self, Committed, Message, Round};
 use super::{ApplyError, Context, Group, Machine, Ports};
 use crate::log::LogEntry;
 use ringfort_store::{KeyLocation, Store};
@@ -66,27 +66,6 @@ impl Unpersisted {
 }
 
 impl Group {
-    /// Handles a message like [`Group::step`]. Returns `false`, and changes nothing, if only that can handle it.
-    #[inline]
-    pub(crate) fn step_fast(&mut self, message: &FastMessage<'_>) -> bool {
-        let is_response = message.data.is_none();
-        let is_handled = (is_response || !self.cx.long.is_backlog_full(&self.cx.limits))
-            && self.cx.raft.step_fast(message);
-        if is_handled {
-            self.memory.take_report(&mut self.cx, message.from, is_response, message.memory_figure);
-        }
-        is_handled
-    }
-
-    /// Sends the entry that was just proposed on the fast path.
-    pub(super) fn replicate(&mut self, ports: &mut impl Ports) {
-        self.cx.raft.replicate(|append| {
-            if let Some(node) = self.cx.replicas.node_of(append.to) {
-                ports.send_fast(self.cx.id, self.cx.incarnation, node, append);
-            }
-        });
-    }
-
     /// Takes one round of work, and sends the messages that need not wait for the disk. Returns `None` if there is
     /// nothing to do.
     ///
@@ -199,11 +178,7 @@ impl Group {
         if KEPT_LEN < self.unpersisted.messages.capacity() && !self.delays_messages() {
             self.unpersisted.messages.shrink_to(KEPT_LEN);
         }
-        if let Some(acknowledgement) = self.cx.raft.persisted(number)
-            && let Some(node) = self.cx.replicas.node_of(acknowledgement.to)
-        {
-            ports.send_fast(self.cx.id, self.cx.incarnation, node, &acknowledgement);
-        }
+        self.cx.raft.persisted(number);
         if let Some((_, index)) = self.unpersisted.installing.take_if(|(round, _)| *round <= number) {
             // Report the snapshot as applied only now: the engine requires it to be persisted first.
             self.cx.raft.applied(index);

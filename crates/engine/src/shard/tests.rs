@@ -27,7 +27,7 @@ mod writes;
 use super::machine::PartitionMachine;
 use super::membership::{Change, Membership};
 use super::raft::tests::{NoDisk, start};
-use super::raft::{ELECTION_TICKS_MAX, FastMessage, HEARTBEAT_TICKS, Message, ProposeError, TICK_MS};
+use super::raft::{ELECTION_TICKS_MAX, HEARTBEAT_TICKS, Message, ProposeError, TICK_MS};
 use super::reads::ExecutedReads;
 use super::*;
 use crate::shard::memory::budget::Budget;
@@ -244,11 +244,7 @@ impl Trio {
                         || self.cut.contains(&to)
                         || (self.full.contains(&to) && message.is_append());
                     if !is_lost && let Some(group) = self.groups.get_mut(to as usize - 1) {
-                        let mut bytes = Vec::new();
-                        message.encode(&mut bytes);
-                        if !FastMessage::decode(&bytes).is_some_and(|fast| group.step_fast(&fast)) {
-                            group.step(message, &mut self.ports[to as usize - 1]);
-                        }
+                        group.step(message, &mut self.ports[to as usize - 1]);
                     }
                 }
             }

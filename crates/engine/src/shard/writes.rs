@@ -255,8 +255,7 @@ impl Group {
             self.cx.writes.queue.reuse_builder(batch.builder);
             let is_measured = change.is_measured;
             let copy = self.cx.writes.acceptance.is_some().then(|| data.clone());
-            let is_fast = self.cx.raft.can_propose_fast();
-            match if is_fast { Ok(self.cx.raft.propose_fast(data)) } else { self.cx.raft.propose(data) } {
+            match self.cx.raft.propose(data) {
                 Ok(index) => {
                     self.cx.writes.inflight.push_back(Inflight {
                         batch: batch.number,
@@ -283,9 +282,6 @@ impl Group {
             // The next entry of any partition on this node must see the growth, and the append message carries it.
             if is_measured {
                 self.memory.update_account(&mut self.cx);
-            }
-            if is_fast {
-                self.replicate(ports);
             }
         }
     }

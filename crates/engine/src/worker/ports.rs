@@ -17,7 +17,7 @@ use super::exchange::{Item, Outbox};
 use super::leaders::Leaders;
 use super::replies::ParkedRead;
 use crate::shard::limits::Limits;
-use crate::shard::raft::{FastMessage, Message};
+use crate::shard::raft::Message;
 use crate::shard::{Access, Origin, Ports, Submission};
 use bytes::Bytes;
 use clients::Gathering;
@@ -376,11 +376,6 @@ impl Ports for PortTable {
         }
         let Some(peer) = self.peers.get_mut(to) else { return };
         peer.put_raft(group, incarnation, !message.is_idle_answer(), |out| message.encode(out));
-    }
-
-    fn send_fast(&mut self, group: GroupId, incarnation: u32, to: &NodeId, message: &FastMessage<'_>) {
-        let Some(peer) = self.peers.get_mut(to) else { return };
-        peer.put_raft(group, incarnation, true, |out| message.encode(out));
     }
 }
 

@@ -35,7 +35,7 @@ impl BulkFollowers {
 
     /// Whether entries of `bytes` may go in an ordinary message, behind `in_flight` others that are taken to be as large.
     #[inline]
-    pub(super) fn is_small(&self, bytes: usize, in_flight: usize) -> bool {
+    fn is_small(&self, bytes: usize, in_flight: usize) -> bool {
         bytes * COUNTED_MESSAGES_MAX.min(in_flight + 1) <= self.small_bytes
     }
 }

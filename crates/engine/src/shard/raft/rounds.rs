@@ -16,7 +16,7 @@
 //! 6. A new leader has no entry or snapshot waiting for the disk, because its vote requests waited for them.
 
 use super::convert::{from_raft, membership_of, take_from_raft};
-use super::{FastMessage, GroupStorage, Membership, Message, Raft, message};
+use super::{GroupStorage, Membership, Message, Raft, message};
 use crate::log::{HardState, LogEntry};
 use raft::StateRole;
 use ringfort_store::prefetch;
@@ -51,10 +51,6 @@ pub(super) struct Rounds {
     handed_index: u64,
     /// The rounds with entries or a snapshot that are not durable yet.
     unpersisted: SmallVec<[Unpersisted; 1]>,
-    /// Index of the first entry that the fast path has stored since the last round.
-    pub(super) first_unwritten: Option<u64>,
-    /// Whether the fast path has taken an append since the last round.
-    pub(super) owes_acknowledgement: bool,
     committed_bytes_max: u64,
 }
 
@@ -71,8 +67,6 @@ struct Unpersisted {
     snapshot_index: Option<u64>,
     /// Index and term of the round's last entry.
     last_entry: Option<(u64, u64)>,
-    /// Whether the round has an entry from the fast path, for which the crate sends no acknowledgement.
-    owes_acknowledgement: bool,
 }
 
 impl Round {
@@ -90,8 +84,6 @@ impl Rounds {
             commit_index: engine.raft_log.committed,
             handed_index: applied,
             unpersisted: SmallVec::new(),
-            first_unwritten: None,
-            owes_acknowledgement: false,
             committed_bytes_max,
         }
     }
@@ -116,8 +108,7 @@ impl Raft {
     /// Whether there is work other than applying entries.
     #[inline]
     fn needs_round(&self) -> bool {
-        self.rounds.first_unwritten.is_some()
-            || !self.engine.raft_log.unstable_entries().is_empty()
+        !self.engine.raft_log.unstable_entries().is_empty()
             || !self.engine.msgs.is_empty()
             || self.engine.store().is_send_wanted.get()
             || !self.engine.read_states.is_empty()
@@ -174,16 +165,10 @@ impl Raft {
         }
         let store = self.engine.store();
         let last_entry = (entries_len != 0).then(|| (store.last_index, store.last_term()));
-        let owes_acknowledgement = std::mem::take(&mut self.rounds.owes_acknowledgement);
         let has_grown = snapshot.is_some() || last_entry.is_some();
         if has_grown {
             let snapshot_index = snapshot.map(|(index, _)| index);
-            self.rounds.unpersisted.push(Unpersisted {
-                number,
-                snapshot_index,
-                last_entry,
-                owes_acknowledgement,
-            });
+            self.rounds.unpersisted.push(Unpersisted { number, snapshot_index, last_entry });
         }
         // A new commit index alone is not worth a write. But it is always written with entries, even if an earlier
         // round saw it: a replica that holds the end of a joint configuration must durably know that its start is
@@ -262,7 +247,6 @@ impl Raft {
         self.membership = membership_of(metadata.get_conf_state(), epoch);
         self.engine.mut_store().install(index, term, self.membership.clone());
         self.engine.raft_log.stable_snap(index);
-        self.rounds.first_unwritten = None;
         self.installing = Some(index);
         Some((index, term))
     }
@@ -270,16 +254,14 @@ impl Raft {
     /// Moves the engine's new entries to its storage; returns how many entries at the end of the log are to be written.
     fn store_entries(&mut self) -> usize {
         let log = &mut self.engine.raft_log;
-        let mut first = self.rounds.first_unwritten.take().unwrap_or(u64::MAX);
+        let count = log.unstable.entries.len();
         if let Some((index, term)) = log.unstable.entries.last().map(|last| (last.index, last.term)) {
-            // The engine's entries may replace those of the fast path, and earlier ones.
-            first = first.min(log.unstable.offset);
             for entry in &mut log.unstable.entries {
                 log.store.append(take_from_raft(entry));
             }
             log.stable_entries(index, term);
         }
-        (log.store.last_index + 1).saturating_sub(first) as usize
+        count
     }
 
     /// Puts the next entries to be applied into `committed`, which is empty. During a replay there are none.
@@ -312,12 +294,10 @@ impl Raft {
         }
     }
 
-    /// Reports that all rounds up to `number` are as durable as the mode requires. Returns the acknowledgement of the entries
-    /// that the fast path has taken.
-    pub(in crate::shard) fn persisted(&mut self, number: u64) -> Option<FastMessage<'static>> {
-        let (mut snapshot_index, mut last_entry, mut owes_acknowledgement) = (None, None, false);
+    /// Reports that all rounds up to `number` are as durable as the mode requires.
+    pub(in crate::shard) fn persisted(&mut self, number: u64) {
+        let (mut snapshot_index, mut last_entry) = (None, None);
         while let Some(round) = self.rounds.unpersisted.first().filter(|round| round.number <= number) {
-            owes_acknowledgement |= round.owes_acknowledgement;
             snapshot_index = round.snapshot_index.or(snapshot_index);
             // A round without entries has a snapshot, which voids the entries of earlier rounds.
             last_entry = round.last_entry;
@@ -327,7 +307,7 @@ impl Raft {
             self.engine.on_persist_snap(index);
         }
         if let Some((index, term)) = last_entry {
-            self.entries_persisted(index, term);
+            self.engine.on_persist_entries(index, term);
             if self.is_replaying {
                 // Drop them from the cache, where they would pile up during the replay. It reads them back when it gets
                 // there.
@@ -336,8 +316,6 @@ impl Raft {
             }
         }
         self.set_timeout();
-        let (index, term) = last_entry.filter(|_| owes_acknowledgement)?;
-        self.acknowledgement(index, term)
     }
 
     /// Reports that all entries up to `index` are applied.

@@ -143,6 +143,9 @@ fn a_deposed_leader_may_have_entries_that_were_replaced() {
     trio.cut = vec![1];
     trio.write(1, 1, &[b"k", b"a"], Command::Set);
     trio.groups[0].propose(trio.now, &mut trio.ports[0]);
+    let (round, _) = trio.groups[0].take_ready(&mut trio.ports[0]).unwrap();
+    trio.groups[0].apply_taken(&mut trio.ports[0]).unwrap();
+    trio.groups[0].persisted(round, &mut trio.ports[0]);
     let (_, late) = trio.ports[0].messages.iter().find(|(to, _)| *to == 2).cloned().unwrap();
     trio.tick(2 * ELECTION_TICKS_MAX);
     assert!(trio.groups[1].raft().contradicts_committed(&late));

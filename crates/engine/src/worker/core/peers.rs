@@ -5,8 +5,7 @@ use super::commands::read_index_request;
 use super::meta::clocks::handle_clock_request;
 use super::rounds::prefetch_group;
 use crate::clock::Now;
-use crate::shard::Group;
-use crate::shard::raft::{FastMessage, Message};
+use crate::shard::raft::Message;
 use crate::worker::meta_vote::MetaVote;
 use ringfort_ring::NodeId;
 use ringfort_wire::frame::{Reader, WireError};
@@ -71,11 +70,7 @@ impl Core {
         let (id, incarnation) = (r.u16()?, r.u32()?);
         let bytes = r.rest();
         let is_vote_limited = id == GroupId::META.0 && *self.cx.shared.meta_vote.lock() != MetaVote::Full;
-        if !is_vote_limited
-            && FastMessage::decode(bytes).is_some_and(|message| self.step_fast(id, incarnation, &message))
-        {
-            return Ok(());
-        }
+        prefetch_group(&self.cx, &self.storage, id);
         let mut message = Message::decode(bytes)?;
         if is_vote_limited {
             let vote = self.cx.shared.meta_vote.lock().handle_message(message.is_heartbeat(), now.boot_us);
@@ -111,24 +106,6 @@ impl Core {
             self.cx.run_queue.push(id);
         }
         Ok(())
-    }
-
-    /// Passes an ordinary entry or acknowledgement to its group. Returns `false` if the message needs the general path.
-    #[inline]
-    fn step_fast(&mut self, id: u16, incarnation: u32, message: &FastMessage<'_>) -> bool {
-        prefetch_group(&self.cx, &self.storage, id);
-        let bytes = message.data.map_or(0, <[u8]>::len);
-        let can_append = self.storage.can_append(bytes);
-        let is_recipient =
-            |group: &&mut Group| (group.incarnation(), group.raft().replica()) == (incarnation, message.to);
-        let Some(group) = self.cx.groups.get_mut(id).filter(is_recipient) else { return false };
-        let is_handled = can_append && group.step_fast(message);
-        self.storage.count_append(if is_handled { bytes } else { 0 });
-        // The acknowledgement of an entry that is already committed needs no round.
-        if is_handled && group.has_work() {
-            self.cx.run_queue.push(id);
-        }
-        is_handled
     }
 
     /// Passes the pending frames for each worker of each node to `send`.
