@@ -609,9 +609,12 @@ fn contention() {
             // This seed has no further workload, and the newest level.
             ..Options::of(CONTENTION_SEED).without_faults()
         };
-        let mut world = World::new(options, false);
+        let mut world = World::new(options, variable("SEEDS") == Some(1));
         world.reseed(seed);
-        world.run().unwrap_or_else(|why| panic!("FIRST={seed} SEEDS=1 failed: {why}"));
+        if let Err(why) = world.run() {
+            let trace = world.trace.lines.take().unwrap_or_default().join("\n");
+            panic!("{trace}\nFIRST={seed} SEEDS=1 failed: {why}");
+        }
     }
 }
 

@@ -40,3 +40,8 @@ fn no_link_keeps_the_memory_of_a_large_value() {
 fn large_values_pass_by_tls() {
     alone(connections::tls::large_values_pass_by_tls);
 }
+
+#[test]
+fn a_very_large_command_takes_effect_wholly_or_not_at_all() {
+    alone(connections::large_inputs::a_very_large_command_takes_effect_wholly_or_not_at_all);
+}

@@ -17,8 +17,7 @@ fn a_whole_cache_is_cleared_by_one_command() {
     assert_eq!([client.reply(), client.reply()], [":3\r\n", ":1\r\n"]);
 }
 
-#[test]
-fn a_very_large_command_takes_effect_wholly_or_not_at_all() {
+pub(crate) fn a_very_large_command_takes_effect_wholly_or_not_at_all() {
     let cluster = Cluster::one_node();
     let value = vec![b'v'; 700_000];
     for (address, tag) in [(cluster.proxy_address, ""), (cluster.addresses[0].client, "{t}")] {
@@ -34,9 +33,14 @@ fn a_very_large_command_takes_effect_wholly_or_not_at_all() {
         assert_eq!(reader.call(&exists), ":0\r\n");
 
         writer.send(&encode(&mset)).expect("sent");
-        let first_change = std::iter::repeat_with(|| reader.call(&exists)).find(|count| count != ":0\r\n");
-        assert_eq!(first_change.unwrap(), ":100\r\n");
-        assert_eq!(writer.reply(), OK);
+        std::thread::scope(|scope| {
+            let reply = scope.spawn(|| writer.reply());
+            while !reply.is_finished() {
+                assert!([":0\r\n", ":100\r\n"].contains(&reader.call(&exists).as_str()));
+            }
+            assert_eq!(reply.join().expect("a reply"), OK);
+        });
+        assert_eq!(reader.call(&exists), ":100\r\n");
     }
     let keys: Vec<_> = (0..100).map(|n| format!("page:{n}")).collect();
     let all = cluster.client().call(&format!("MGET {}", keys.join(" ")));

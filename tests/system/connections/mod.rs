@@ -6,7 +6,7 @@ mod closed;
 pub(crate) mod departures;
 mod everywhere;
 mod guards;
-mod large_inputs;
+pub(crate) mod large_inputs;
 pub(crate) mod large_replies;
 pub(crate) mod limits;
 mod node_proxy;

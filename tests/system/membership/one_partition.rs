@@ -37,7 +37,7 @@ fn a_fourth_node_splits_the_one_partition_and_tears_no_transaction() {
     }
     assert_eq!(partitions(&cluster), 32);
     assert_clean(&checker.finish(&cluster));
-    assert!(cluster.keys_on(new).expect("it answers") > 0);
+    eventually("keys on the new node", HAND_OVER, || equals(cluster.keys_on(new)? > 0, true));
 }
 
 #[test]
