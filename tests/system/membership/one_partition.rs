@@ -36,8 +36,8 @@ fn a_fourth_node_splits_the_one_partition_and_tears_no_transaction() {
         eventually(part, HAND_OVER, || exits_with(subcommand([name]).arg(cluster.config_path()), code, part));
     }
     assert_eq!(partitions(&cluster), 32);
+    cluster.wait_for_load(new);
     assert_clean(&checker.finish(&cluster));
-    eventually("keys on the new node", HAND_OVER, || equals(cluster.keys_on(new)? > 0, true));
 }
 
 #[test]
