@@ -31,7 +31,7 @@ impl Proxy {
     }
 
     /// Hands the coordinator a command that its partition has not executed, because a script needs more or the partition has split.
-    /// Its client has sent nothing behind it, and may be gone.
+    /// The session sends no later command until this one is answered, so their order holds. The client may have disconnected.
     #[cold]
     pub(super) fn distribute(&mut self, origin: Origin, body: Vec<u8>) {
         let (Origin::Whole { client: id, ticket, .. }, Some(map)) = (origin, self.upstream.map()) else {

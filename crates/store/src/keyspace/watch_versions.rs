@@ -56,7 +56,7 @@ pub(crate) enum OldVersion {
 /// Most names of one generation of exact versions. At 5,000 new names a second a WATCH stays valid for 13 s, and two full
 /// generations take about 4 MiB.
 const TRACKED_NAMES_MAX: usize = 1 << 16;
-/// The same for a partition that has all slots.
+/// Most names of one generation of exact versions in a partition that has all slots. Two full ones take about 64 MiB.
 const ALL_TRACKED_NAMES_MAX: usize = 16 * TRACKED_NAMES_MAX;
 
 /// Whether a watched key existed at WATCH, and whether it has a record now.

@@ -43,7 +43,7 @@ const READS_OF_ALL_KEYS: [Command; 8] = {
 
 /// Steps charged to the turn for each member that is executed, granted or dismissed.
 const MEMBER_STEPS: usize = 16;
-/// Most undeclared slots for which a script waits. It starts anew for each, so one that needs more is left to its proxy.
+/// Most undeclared slots for which a script waits. It starts again for each, so one that needs more is left to its proxy.
 const BUSY_SLOTS_MAX: usize = 8;
 
 /// A write that has left its queues to be executed.
