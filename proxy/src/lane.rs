@@ -70,6 +70,10 @@ const PROBE_FAILURES: u32 = 2;
 /// which a partition forgets a session.
 const SESSION_RENEW_US: u64 = 300_000_000;
 
+/// A lane's estimate of a commit at most doubles with each reply, and rises by this much more, in µs. One pause, or one wait for
+/// a hold, then hardly delays the notice of the next failure.
+const COMMIT_RISE_US: u64 = 150_000;
+
 /// The deadline of a write that never times out.
 pub(crate) const NO_DEADLINE: u64 = u64::MAX;
 /// In place of a deadline, marks an [accepted] write, which neither times out nor can be refused.
@@ -238,6 +242,8 @@ pub(crate) struct Lane<O> {
     lone_in_flight: usize,
     /// When the last reply or progress report arrived, or when a request was sent while none was in flight.
     received_us: u64,
+    /// About how long the partition has lately taken to commit, in µs.
+    commit_us: u64,
 }
 
 impl<O> Default for Lane<O> {
@@ -274,6 +280,7 @@ impl<O> Default for Lane<O> {
             in_flight: 0,
             lone_in_flight: 0,
             received_us: 0,
+            commit_us: 0,
         }
     }
 }
@@ -364,6 +371,17 @@ impl<O> Lane<O> {
     /// Since when the requests of this round have been waiting without any reply; `None` if none is in flight.
     pub(crate) fn silent_since_us(&self) -> Option<u64> {
         (self.in_flight > 0).then_some(self.received_us)
+    }
+
+    /// Records that a request which may have needed a commit has succeeded after `us`.
+    #[inline]
+    pub(crate) fn time_commit(&mut self, us: u64) {
+        self.commit_us = us.min(2 * self.commit_us + COMMIT_RISE_US);
+    }
+
+    /// The silence that slow disks explain: a request may wait for the sync that is under way, and then for its own.
+    pub(crate) fn expected_silence_us(&self) -> u64 {
+        2 * self.commit_us
     }
 
     /// Whether a write, or the request to open a session, was sent in this round and is unanswered.

@@ -593,7 +593,8 @@ fn growth() {
 fn contention() {
     use world::contention::{Crowd, Load};
     let cases = [(Load::Pipelines, 90, 20_000), (Load::Scripts, 90, 20_000), (Load::Pipelines, 12, 400_000)];
-    let first = variable("FIRST").unwrap_or(0);
+    // In seed 14, the pause makes steps start just after a sync, so that they take two.
+    let first = variable("FIRST").unwrap_or(12);
     for seed in first..first + variable("SEEDS").unwrap_or(cases.len() as u64) {
         let (load, clients, sync_us) = cases[seed as usize % cases.len()];
         let options = Options {

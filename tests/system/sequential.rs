@@ -12,8 +12,8 @@ fn a_large_value_is_renamed_and_a_larger_one_is_refused() {
 }
 
 #[test]
-fn a_transaction_may_read_and_copy_more_than_it_can_commit() {
-    alone(commands::distributed::a_transaction_may_read_and_copy_more_than_it_can_commit);
+fn a_transaction_may_read_and_write_more_than_one_message() {
+    alone(commands::distributed::a_transaction_may_read_and_write_more_than_one_message);
 }
 
 #[test]

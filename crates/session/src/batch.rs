@@ -211,6 +211,10 @@ impl Batch {
         }
         decode_command(entry.encoded(bytes), args);
         if entry.is_tried() {
+            // Only an XREADGROUP of one stream can be answered, and that names its key before the last argument.
+            if entry.spec.command == Command::XReadGroup {
+                args[1] = args[args.len() - 2].clone();
+            }
             args.truncate(2);
             args.push(0..entry.encoded(bytes).len());
         }

@@ -9,15 +9,18 @@
 //! | offset | size | field |
 //! | --- | --- | --- |
 //! | 0 | 4 | logical bytes of the record without its key; only for the leader's estimate of growth |
-//! | 4 | 4 | number n of events |
+//! | 4 | 3 | number n of events |
+//! | 7 | 1 | the flags of a [piece](pieces); 0 for a whole change |
 //! | 8 | n | each event's number, plus [`IS_NEW`] if it has created the key |
 //! | 8 + n | rest | the [record](record); nothing if the key is deleted |
 
 mod host;
+mod pieces;
 mod record;
 #[cfg(test)]
 mod tests;
 
+use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, ReplyWriter};
 
 use crate::error::CommandError;
@@ -26,7 +29,7 @@ use crate::keyspace::changes::{Cause, Change};
 use crate::record::Record;
 use crate::task::{BYTES_PER_STEP, Call, Inputs, Pace, Started};
 use crate::types::element::Malformed;
-use crate::{Event, Store, VALUE_BYTES_MAX};
+use crate::{Event, Name, Store, VALUE_BYTES_MAX};
 use record::DecodedRecord;
 
 /// Most bytes of an exported record, and of all changes of one command.
@@ -47,6 +50,7 @@ pub(crate) fn export(
     let (key, bytes_max) = match args {
         [key] => (key, MOVED_BYTES_MAX),
         [key, [low, high]] => (key, u16::from_le_bytes([*low, *high]).into()),
+        [key, range, events] => return pieces::export(reader, key, range, events, reply),
         _ => return Err(CommandError::Arity("exec")),
     };
     let found = reader.get(key)?;
@@ -67,7 +71,7 @@ pub(crate) fn export(
     let lookups = reader.store().lookups();
     let done = reader.walk(&[key], &[key, &start], reply, async move |inputs, call| {
         let (key, mut out) = (call.args[0], call.args[1].to_vec());
-        record::write_parts(key, inputs.first(), &mut out, bytes_max, &mut call.pace).await?;
+        record::write_all_parts(key, inputs.first(), &mut out, bytes_max, &mut call.pace).await?;
         call.reply.bulk(&out);
         Ok(())
     });
@@ -78,7 +82,7 @@ pub(crate) fn export(
 /// `Put key change`: stores or deletes the key, and records the events of the change.
 pub(crate) fn put(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, change] = args else { return Err(CommandError::Arity("exec")) };
-    let (events, record) = split_change(change).ok_or(Malformed)?;
+    let (flags, events, record) = split_change(change).ok_or(Malformed)?;
     let events: Vec<_> = events.iter().map(decode_event).collect::<Option<_>>().ok_or(Malformed)?;
     let (place, key) = (store.place_for_write(key)?, key.to_vec());
     store.count_work(events.len());
@@ -86,16 +90,25 @@ pub(crate) fn put(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>
     // The command has seen an expired key as absent, so the event of its expiry must come first.
     let now_ms = store.expiry_time_ms();
     store.touch(place, &key, now_ms);
-    let decode = async |_: Inputs<'_>, call: &mut Call<'_>| {
-        let decoded = DecodedRecord::decode(call.args[0], &mut call.pace).await?;
+    if flags & pieces::HAS_LATER != 0 {
+        pieces::keep(store, place, &key, flags, record)?;
+        reply.ok();
+        return Ok(None);
+    }
+    let earlier = (flags & pieces::HAS_EARLIER != 0).then(|| key.clone());
+    let takes_locks = store.is_scratch();
+    let decode = async move |inputs: Inputs<'_>, call: &mut Call<'_>| {
+        let mut all = inputs.values.first().map_or(Ok(Vec::new()), |kept| pieces::kept(*kept))?;
+        all.push(call.args[0]);
+        let decoded = DecodedRecord::decode(&all, &mut call.pace).await?;
         // A lock may travel as a copied key, which a command can overwrite, but is never stored a second time.
-        if decoded.as_ref().is_some_and(DecodedRecord::is_lock) {
+        if !takes_locks && decoded.as_ref().is_some_and(DecodedRecord::is_lock) {
             return Err(Malformed.into());
         }
         call.reply.ok();
         Ok(decoded)
     };
-    store.compute(&[], &[record], reply, decode, move |store, decoded| {
+    store.compute(earlier.as_deref().as_slice(), &[record], reply, decode, move |store, decoded| {
         store.changes.mute();
         match decoded {
             // This hold may have a later time than the one that the key comes from. The transaction must still find the key.
@@ -137,21 +150,41 @@ async fn encode_change(
     bytes_max: usize,
     pace: &mut Pace,
 ) -> Result<Vec<u8>, CommandError> {
-    let logical_bytes = record.map_or(0, |record| record.logical_bytes() - record.key().len() as u64);
-    let head = [u32::try_from(logical_bytes).unwrap_or(u32::MAX), events.len() as u32].map(u32::to_le_bytes);
-    let mut out = [head.as_flattened(), events].concat();
+    let mut out = change_head(record, events);
     if let Some(record) = record {
         record::write_start(record, &mut out, bytes_max)?;
         pace.spend(out.len() / BYTES_PER_STEP).await;
-        record::write_parts(record.key(), record.value(), &mut out, bytes_max, pace).await?;
+        record::write_all_parts(record.key(), record.value(), &mut out, bytes_max, pace).await?;
     }
     Ok(out)
 }
 
-/// The events and the record of a change; `None` if it is malformed.
-fn split_change(change: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (&[_, _, _, _, count @ ..], rest) = change.split_first_chunk::<8>()?;
-    rest.split_at_checked(u32::from_le_bytes(count) as usize)
+/// The fields of a change in front of its record.
+fn change_head(record: Option<Record<'_>>, events: &[u8]) -> Vec<u8> {
+    let logical_bytes = record.map_or(0, |record| record.logical_bytes() - record.key().len() as u64);
+    let head = [u32::try_from(logical_bytes).unwrap_or(u32::MAX), events.len() as u32].map(u32::to_le_bytes);
+    [head.as_flattened(), events].concat()
+}
+
+/// The flags, the events and the record of a change; `None` if it is malformed.
+fn split_change(change: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+    let (&[_, _, _, _, a, b, c, flags], rest) = change.split_first_chunk::<8>()?;
+    let (events, record) = rest.split_at_checked(u32::from_le_bytes([a, b, c, 0]) as usize)?;
+    Some((flags, events, record))
+}
+
+/// The keys that `changes` are about, in the order of their first events, each with its encoded events.
+pub fn events_by_key(changes: &[Change]) -> Vec<(Name<'_>, Vec<u8>)> {
+    let (mut changed, mut indexes) = (Vec::new(), OrderedMap::new());
+    for change in changes {
+        let name = Name { key: &change.key, database: change.database };
+        let index = *indexes.entry(name).or_insert_with(|| {
+            changed.push((name, Vec::new()));
+            changed.len() - 1
+        });
+        changed[index].1.push(encode_event(change));
+    }
+    changed
 }
 
 fn encode_event(change: &Change) -> u8 {

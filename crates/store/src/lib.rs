@@ -56,6 +56,7 @@ mod types;
 pub use apply::{ApplyContext, ExpiredKey, ReadContext};
 pub use commands::stream::parse_stream_id;
 pub use commands::{check_element, restored_len};
+pub use copied_keys::events_by_key;
 pub use effects::EffectLog;
 pub use error::Limit;
 pub use eviction::clock::HandMove;
@@ -96,6 +97,9 @@ pub const SHORT_KEY_BYTES_MAX: usize = u16::MAX as usize;
 
 /// Maximum size of one command's reply, in bytes. A larger reply would not fit into a frame between a node and a proxy.
 pub const REPLY_BYTES_MAX: usize = 48 << 20;
+
+/// Maximum size of the reply to KEYS in an only partition, in bytes. Several partitions may answer as much together.
+pub const KEYS_BYTES_MAX: usize = 64 << 20;
 
 /// Maximum length of a value, in bytes. It equals the largest bulk string that a client may send.
 pub const VALUE_BYTES_MAX: usize = 32 << 20;

@@ -70,6 +70,22 @@ pub struct Thresholds {
     pub sorted_set_value_bytes: u32,
 }
 
+impl Thresholds {
+    /// Reads the thresholds from the settings, which `number` looks up by their names.
+    pub fn of_settings(number: impl Fn(&str) -> i64) -> Self {
+        let word = |name| u32::try_from(number(name)).unwrap_or(u32::MAX);
+        Self {
+            hash_entries: word("hash-max-listpack-entries"),
+            hash_value_bytes: word("hash-max-listpack-value"),
+            set_integers: word("set-max-intset-entries"),
+            set_entries: word("set-max-listpack-entries"),
+            set_value_bytes: word("set-max-listpack-value"),
+            sorted_set_entries: word("zset-max-listpack-entries"),
+            sorted_set_value_bytes: word("zset-max-listpack-value"),
+        }
+    }
+}
+
 impl Default for Thresholds {
     fn default() -> Self {
         Self {

@@ -6,7 +6,7 @@
 //!
 //! **Shared holds** are taken in the same way. Their other steps are in [`shared`].
 //!
-//! **A very large write** first leaves its pieces in the partitions; see [`staged`].
+//! **Very large writes** are left in their partitions before the commit; see [`staged`].
 //!
 //! **Further holds.** An [interactive](super::interactive) transaction may meet more slots while it executes. It waits for
 //! those only if they are in one partition above all others. Otherwise a busy slot makes it start again.
@@ -37,7 +37,9 @@ use ringfort_wire::distributed::{
 
 /// Most bytes of the replies of one transaction.
 pub(super) const REPLIES_BYTES_MAX: usize = 256 << 20;
-/// Bytes of replies that an execution copies before its worker serves others.
+/// Most bytes of the writes of one transaction.
+pub(super) const ALL_WRITES_BYTES_MAX: usize = 256 << 20;
+/// Bytes of replies or writes that an execution copies before its worker serves others.
 pub(super) const COPY_SLICE_BYTES: usize = 8 << 20;
 
 /// How often an attempt finds partitions busy before it takes its holds one by one. A few chance collisions must not cost a
@@ -53,10 +55,16 @@ const REPLIES_TOO_LARGE: &str = "EXECABORT Transaction discarded because of: ERR
     ask for less at once. Nothing was changed; the limit is 256 MiB of replies.";
 const NO_MEMORY_FOR_REPLIES: &str = "EXECABORT Transaction discarded because of: ERR the replies of the transaction are too \
     large; ask for less at once. Nothing was changed; the limit is the memory of this server.";
-const WRITES_TOO_LARGE: &str = "EXECABORT Transaction discarded because of: ERR the transaction writes too much; split it \
-    into several, give its keys one hash tag, or use database 16. Nothing was changed; the limit is 48 MiB of writes.";
 const MALFORMED: &str =
     "EXECABORT Transaction discarded because of: ERR the partitions' replies do not fit together";
+
+fn writes_too_large(bytes_max: usize) -> End {
+    End::NotExecuted(error_reply(format!(
+        "EXECABORT Transaction discarded because of: ERR the transaction writes too much; split it into several, give its \
+         keys one hash tag, or use database 16. Nothing was changed; the limit is {} MiB of writes.",
+        bytes_max >> 20
+    )))
+}
 
 /// Whether a `Try` was refused because its replies do not fit one answer.
 pub(super) fn exceeds_one_answer(error: &[u8]) -> bool {
@@ -94,6 +102,8 @@ enum Phase {
     Executing,
     /// Reads the next [sequence numbers] of its slots.
     Sequencing,
+    /// Sends tried writes that are too large for a `Commit`.
+    StagingWrites,
     Committing,
     Running,
     /// Asks whether the home still has the decision. A home that has restarted empty tells finishers "aborted", and a late
@@ -131,6 +141,8 @@ struct PartProgress {
     busy_slot: Option<Slot>,
     /// The number of pieces that were sent there.
     pieces: u32,
+    /// The bytes of `writes` that those pieces have carried.
+    staged_bytes: usize,
     /// Whether the replies of a shared hold or of pieces are still to come.
     lacks_replies: bool,
     /// Whether they have come, and the partition still has them.
@@ -147,6 +159,7 @@ impl PartProgress {
             writes: Vec::new(),
             busy_slot: None,
             pieces: 0,
+            staged_bytes: 0,
             lacks_replies: false,
             keeps_replies: false,
         }
@@ -373,8 +386,12 @@ impl Attempt {
         self.staged_elements != 0
     }
 
+    fn has_pieces(&self) -> bool {
+        self.parts.iter().any(|part| part.pieces != 0)
+    }
+
     pub(super) fn has_sent_large_commit(&self) -> bool {
-        self.has_sent_commit() && (self.writes_bytes >= LARGE_COMMIT_BYTES || self.is_staged())
+        self.has_sent_commit() && (self.writes_bytes >= LARGE_COMMIT_BYTES || self.has_pieces())
     }
 
     /// Whether a `Commit` or `Run` must be [sent again](Self::send_refused).
@@ -421,7 +438,8 @@ impl Attempt {
         let answered = match self.phase {
             Phase::Staging if answer == Some(StepAnswer::Done) => Ok(State::Free),
             Phase::Holding if self.is_shared => self.share_answered(i, bytes, plan),
-            Phase::Staging | Phase::Holding => self.hold_answered(i, answer),
+            Phase::StagingWrites if answer == Some(StepAnswer::Done) => Ok(State::Held),
+            Phase::Staging | Phase::StagingWrites | Phase::Holding => self.hold_answered(i, answer),
             // A busy part stays `Asked`, so that an earlier hold in its partition is released.
             Phase::HoldingFurther if matches!(answer, Some(StepAnswer::Busy(_))) => Err(End::Again),
             Phase::HoldingFurther => self.hold_answered(i, answer),
@@ -432,7 +450,7 @@ impl Attempt {
             Phase::Committing | Phase::Running | Phase::Confirming => match answer {
                 Some(StepAnswer::Done) if self.phase == Phase::Running => Ok(State::Free),
                 Some(StepAnswer::Tried { reply, .. })
-                    if self.phase == Phase::Running && (self.is_shared || self.is_staged()) =>
+                    if self.phase == Phase::Running && (self.is_shared || self.has_pieces()) =>
                 {
                     self.keep_replies(i, reply);
                     Ok(State::Free)
@@ -516,8 +534,8 @@ impl Attempt {
                 if self.replies_bytes > REPLIES_BYTES_MAX {
                     return Err(refuse(REPLIES_TOO_LARGE));
                 }
-                if self.writes_bytes > plan.writes_bytes_max() {
-                    return Err(refuse(WRITES_TOO_LARGE));
+                if self.writes_bytes > ALL_WRITES_BYTES_MAX {
+                    return Err(writes_too_large(ALL_WRITES_BYTES_MAX));
                 }
                 (self.parts[i].replies, self.parts[i].writes) = (reply.to_vec(), writes);
                 Ok(State::Held)
@@ -560,7 +578,8 @@ impl Attempt {
                 return self.resume(answers, environment, plan, out);
             }
             Phase::Trying if self.is_staged() => self.begin_phase(Phase::Committing, 0..1, plan, out),
-            Phase::Committing if self.is_staged() => {
+            Phase::StagingWrites => self.stage_writes(environment, plan, out),
+            Phase::Committing if self.has_pieces() => {
                 self.begin_phase(Phase::Running, 0..self.parts.len(), plan, out)
             }
             Phase::Trying if self.needs_room => return Some(End::Again),
@@ -574,9 +593,12 @@ impl Attempt {
                 self.reply = reply;
                 self.parts.iter_mut().for_each(|part| part.replies = Vec::new());
                 // Commit even without writes: only that shows that no finisher has taken a hold away meanwhile.
-                self.number_and_commit(plan.strategy.publishers.clone(), environment, plan, out);
+                return self.number_and_commit(plan.strategy.publishers.clone(), environment, plan, out);
             }
-            Phase::Sequencing => self.commit_sequenced(plan, out),
+            Phase::Sequencing => {
+                self.use_sequence_numbers(plan);
+                return self.commit_writes(environment, plan, out);
+            }
             // The home has run its own writes with the decision.
             Phase::Committing if self.parts.len() > 1 => {
                 self.begin_phase(Phase::Running, 1..self.parts.len(), plan, out)
@@ -621,7 +643,7 @@ impl Attempt {
             return self.share(i, may_wait, plan, out);
         }
         let part = &plan.parts[i];
-        let with_unsharded = plan.needs.all_databases.then(|| [&part.slots[..], &[UNSHARDED_SLOT]].concat());
+        let with_unsharded = plan.has_all_databases.then(|| [&part.slots[..], &[UNSHARDED_SLOT]].concat());
         let slots = with_unsharded.as_ref().unwrap_or(&part.slots);
         // Two attempts with different keys of one slot would read the same sequence number.
         let publishes = plan.exec_publishes().is_some() || !plan.strategy.publishers.is_empty();
@@ -675,7 +697,8 @@ impl Attempt {
             | Phase::HoldingFurther
             | Phase::Trying
             | Phase::Executing
-            | Phase::Sequencing => {
+            | Phase::Sequencing
+            | Phase::StagingWrites => {
                 let (seed, exec) = (self.seed.wrapping_add(i as u64), &plan.exec_of(&plan.parts[i]));
                 send(Step::Try {
                     id,
@@ -685,7 +708,8 @@ impl Attempt {
                 });
             }
             Phase::Committing => {
-                let mut decision = Vec::with_capacity(self.writes_bytes + 8 * self.parts.len());
+                let mut decision =
+                    Vec::with_capacity(self.parts[1..].iter().map(|other| other.writes.len() + 8).sum());
                 for other in &self.parts[1..] {
                     Decision::put(&mut decision, other.partition, Writes::new(&other.writes));
                 }

@@ -16,6 +16,7 @@ mod context;
 mod copied_keys;
 mod databases;
 mod exec;
+mod large_copies;
 mod moves;
 mod pieces;
 mod runs;
@@ -24,7 +25,6 @@ mod sort;
 mod writes;
 
 use super::attempt::Publishers;
-use super::plan::Needs;
 use super::stamps::Stamper;
 use bodies::Bodies;
 use context::Context;
@@ -39,6 +39,8 @@ use ringfort_session::clients::WorkerClients;
 use ringfort_session::{OwnedCommand, script_client};
 use ringfort_wire::distributed::TryOptions;
 use ringfort_wire::{ClusterMap, carried};
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 
 /// What an execution waits for. Each element of a list gets one answer, and no partition is listed twice.
@@ -66,8 +68,8 @@ pub(super) enum Stop {
     Again,
     /// The next attempt must hold these slots from its start.
     NeedsSlots(Vec<Slot>),
-    /// The next attempt must have this from its start.
-    Needs(Needs),
+    /// The next attempt must hold all slots and the unsharded databases from its start.
+    NeedsAllDatabases,
     /// The writes add at least these logical bytes to these partitions, which is more than their holds have announced.
     NeedsRoom(Vec<(PartitionId, u64)>),
     /// Going ahead without replies may have given another result than waiting for each. The next attempt must go at this pace.
@@ -182,7 +184,8 @@ pub(super) struct Start {
     pub(super) holds: Vec<Granted>,
     pub(super) seed: u64,
     pub(super) strategy: Strategy,
-    pub(super) needs: Needs,
+    pub(super) has_all_databases: bool,
+    pub(super) has_tiny_pieces: bool,
 }
 
 /// Where the function leaves its request, and finds the answers.
@@ -194,32 +197,34 @@ struct Exchange {
     bytes: usize,
 }
 
-type Function = Pin<Box<dyn Future<Output = Result<Outcome, Stop>> + Send>>;
+type Function = Pin<Box<dyn Future<Output = Result<Outcome, Stop>>>>;
 
-/// One attempt's execution of its transaction. Its locks are never contended; they let a worker move to another thread.
+/// One attempt's execution of its transaction.
 pub(super) struct Execution {
-    function: Mutex<Function>,
-    exchange: Arc<Mutex<Exchange>>,
+    function: Function,
+    exchange: Rc<RefCell<Exchange>>,
 }
 
 impl Execution {
     /// Prepares an execution, which begins when it is first [resumed](Self::resume).
     pub(super) fn new(start: Start) -> Self {
-        let exchange = Arc::<Mutex<Exchange>>::default();
-        Self { function: Mutex::new(Box::pin(execute(start, Arc::clone(&exchange)))), exchange }
+        let exchange = Rc::<RefCell<Exchange>>::default();
+        Self { function: Box::pin(execute(start, Rc::clone(&exchange))), exchange }
     }
 
     /// The memory that the execution had at its last request.
     pub(super) fn bytes(&self) -> usize {
-        self.exchange.lock().bytes
+        self.exchange.borrow().bytes
     }
 
     /// Goes on with the answers to the last request. It must not be called once the execution has ended.
     pub(super) fn resume(&mut self, answers: Vec<Vec<u8>>) -> Progress {
-        self.exchange.lock().answers = Some(answers);
-        match self.function.get_mut().as_mut().poll(&mut core::task::Context::from_waker(Waker::noop())) {
+        self.exchange.borrow_mut().answers = Some(answers);
+        match self.function.as_mut().poll(&mut core::task::Context::from_waker(Waker::noop())) {
             Poll::Ready(result) => Progress::Ended(result),
-            Poll::Pending => Progress::Waiting(self.exchange.lock().request.take().unwrap_or(Request::Pause)),
+            Poll::Pending => {
+                Progress::Waiting(self.exchange.borrow_mut().request.take().unwrap_or(Request::Pause))
+            }
         }
     }
 }
@@ -230,19 +235,22 @@ impl core::fmt::Debug for Execution {
     }
 }
 
-async fn execute(start: Start, exchange: Arc<Mutex<Exchange>>) -> Result<Outcome, Stop> {
+async fn execute(start: Start, exchange: Rc<RefCell<Exchange>>) -> Result<Outcome, Stop> {
     let owned = Arc::clone(&start.command);
     let (command, mut context) = (owned.command(), Context::new(start, exchange));
     let mut reply = match command.spec.command {
         _ if let Some(pieces) = owned.pieces() => pieces::read(&mut context, &command, pieces).await,
         Command::Exec => exec::execute(&mut context, &command).await,
         name if name.is_script() => runs::execute(&mut context, &command).await,
-        _ => commands::execute(&mut context, &command).await,
+        _ => {
+            context.has_no_budget = true;
+            commands::execute(&mut context, &command).await
+        }
     }?;
     carried::wrap(&context.published, &mut reply, 0);
     Ok(Outcome {
         reply,
-        writes: context.take_writes()?,
+        writes: context.take_writes().await?,
         publishers: core::mem::take(&mut context.strategy.publishers),
     })
 }

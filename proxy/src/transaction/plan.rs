@@ -44,15 +44,6 @@ const STAMPS_BYTES_MAX: usize = 5 << 20;
 /// Most bytes of a batch without scripts that can become interactive if its replies are large.
 const INTERACTIVE_BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// What an interactive transaction needs from the start of an attempt, besides slots and memory.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Needs {
-    /// The attempt's holds have all slots, and the unsharded databases too.
-    pub(super) all_databases: bool,
-    /// Each write that uses a copied key yields new copies, so that the commit needs only the last one of each key.
-    pub(super) copy_on_write: bool,
-}
-
 /// A transaction, divided among its partitions.
 #[derive(Debug)]
 pub(super) struct Plan {
@@ -85,7 +76,8 @@ pub(super) struct Plan {
     pub(super) growth_min: u64,
     /// The slots that the present attempt has needed besides those of `parts`.
     met_slots: Vec<Slot>,
-    pub(super) needs: Needs,
+    /// Whether an attempt's holds have all slots, and the unsharded databases too.
+    pub(super) has_all_databases: bool,
     /// Whether the transaction stores the place of an import.
     has_import_place: bool,
     /// The encoded sequence numbers that the last attempt has committed, by the position of their member.
@@ -150,7 +142,7 @@ impl Plan {
             is_announced: false,
             growth_min: 0,
             met_slots: Vec::new(),
-            needs: Needs::default(),
+            has_all_databases: false,
             has_import_place: false,
             sequence_numbers: OrderedMap::new(),
         };
@@ -160,7 +152,9 @@ impl Plan {
             if is_about_all_keys(command) && !needs_all_databases(command) {
                 plan.meet((0..SLOTS).map(Slot));
             }
-            plan.require(Needs { all_databases: needs_all_databases(command), ..plan.needs });
+            if needs_all_databases(command) {
+                plan.require_all_databases();
+            }
             false
         } else {
             plan.divide(command)
@@ -193,7 +187,9 @@ impl Plan {
         };
         if self.is_interactive {
             plan.meet(self.parts.iter().flat_map(|part| &part.slots).chain(&self.met_slots).copied());
-            plan.require(self.needs);
+            if self.has_all_databases {
+                plan.require_all_databases();
+            }
             plan.make_interactive();
         }
         plan
@@ -255,8 +251,8 @@ impl Plan {
         self.is_interactive.then_some(&self.command)
     }
 
-    /// Most bytes of the transaction's encoded writes. The parts of the largest plain command are a little larger than it is.
-    pub(super) fn writes_bytes_max(&self) -> usize {
+    /// Most bytes of the encoded writes in a `Commit`. The parts of the largest plain command are a little larger than it is.
+    pub(super) fn commit_bytes_max(&self) -> usize {
         let stamps = self.strategy.stamper.as_ref().map_or(0, |_| STAMPS_BYTES_MAX);
         WRITES_BYTES_MAX + stamps + if self.is_plain { PART_BYTES_MAX * self.parts.len() } else { 0 }
     }
@@ -275,7 +271,7 @@ impl Plan {
     pub(super) fn held_sequences(&self) -> OrderedSet<Sequence> {
         let slots = self.parts.iter().flat_map(|part| &part.slots).chain(&self.met_slots);
         let unsharded = UNSHARDED_DATABASES
-            .filter(|_| self.needs.all_databases)
+            .filter(|_| self.has_all_databases)
             .filter_map(|database| Sequence::of(database, None));
         slots.map(|slot| Sequence(slot.0)).chain(unsharded).collect()
     }
@@ -293,13 +289,11 @@ impl Plan {
         self.met_slots.extend(slots);
     }
 
-    /// Adds to what later attempts need.
-    pub(super) fn require(&mut self, needs: Needs) {
-        if needs.all_databases && !self.needs.all_databases {
+    /// Lets later attempts hold all slots, and the unsharded databases too.
+    pub(super) fn require_all_databases(&mut self) {
+        if !core::mem::replace(&mut self.has_all_databases, true) {
             self.meet((0..SLOTS).map(Slot));
         }
-        self.needs.all_databases |= needs.all_databases;
-        self.needs.copy_on_write |= needs.copy_on_write;
     }
 
     /// Adds the slots that the last attempt has [met](Self::meet) to the parts.

@@ -40,6 +40,12 @@ impl Upstream {
         }
         let Partition { lane, owners, .. } = &mut self.partitions[usize::from(flight.lane)];
         let is_current = lane.heard(flight.round, self.now_us);
+        // A step that has outlasted its round counts too. Its answer is lost, and so would be those of its copies.
+        if matches!(reply.status, Status::Done(_) | Status::Opened(_))
+            && !(is_current && matches!(flight.what, What::Read(_)))
+        {
+            lane.time_commit(self.now_us.saturating_sub(flight.sent_us));
+        }
         if is_current && flight.credit == Credit::Lone {
             lane.count_lone_reply();
         }

@@ -52,7 +52,8 @@ impl Upstream {
             let links = &self.nodes.get(node)?.links;
             links.get(usize::from(partition.owners.start) % links.len())
         });
-        let extra_us = link.map_or(0, |link| link.used_by_urgent.bytes / STEP_BYTES_PER_US) as u64;
+        let extra_us = link.map_or(0, |link| link.used_by_urgent.bytes / STEP_BYTES_PER_US) as u64
+            + partition.lane.expected_silence_us();
         let is_long_ago = |since_us: u64| since_us + LANE_SILENCE_US + extra_us <= self.now_us;
         let is_link_silent = link.is_none_or(|link| is_long_ago(link.silent_since_us));
         match partition.lane.silent_since_us() {

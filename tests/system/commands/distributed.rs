@@ -153,7 +153,7 @@ fn a_deleted_copy_has_its_events(cluster: &Cluster) {
     assert_eq!(client.call(&format!("SMEMBERS {{{c}}}kept")), "*1\r\n$1\r\n1\r\n");
 }
 
-pub(crate) fn a_transaction_may_read_and_copy_more_than_it_can_commit() {
+pub(crate) fn a_transaction_may_read_and_write_more_than_one_message() {
     let cluster = Cluster::start(Options { has_slow_requests: true, ..Options::one_node() });
     let ([a, b, _], mut client) = (keys(&cluster, "large"), cluster.client());
     assert_eq!(client.call("CONFIG SET script-time-limit 300000"), OK);
@@ -162,11 +162,31 @@ pub(crate) fn a_transaction_may_read_and_copy_more_than_it_can_commit() {
     let reply = client.exec(&five(format!("GET {a}; INCR {b}")));
     assert!(reply.len() > 50 << 20 && reply.ends_with("v\r\n:5\r\n"), "{reply:.200}");
     let copies = five(format!("COPY {a} {{{b}}}#"));
-    let refusal = client.exec(&copies);
-    assert!(refusal.contains("one hash tag") && refusal.ends_with("48 MiB of writes.\r\n"), "{refusal}");
     let reply = client.exec(&format!("{copies}; {}", five(format!("APPEND {{{b}}}# v; DEL {{{b}}}#"))));
     assert!(reply.starts_with("*15\r\n:1\r\n"), "{reply}");
     assert_eq!(client.call("DBSIZE"), ":2\r\n");
+    keys_too_large_for_one_step_move_in_pieces(&cluster);
+}
+
+fn keys_too_large_for_one_step_move_in_pieces(cluster: &Cluster) {
+    let ([a, b, c], [mut client, mut subscriber]) =
+        (keys(cluster, "moved"), [(); 2].map(|()| cluster.client()));
+    let fill = "for i = 1, 50 do redis.call('sadd', KEYS[1], i .. string.rep('v', 2^20)) end";
+    client.call_words(&["EVAL", fill, "1", &a]);
+    assert_eq!(client.call(&format!("EXPIRE {a} 9000")), ":1\r\n");
+    assert_eq!(client.call(&format!("SADD {b} 1")), ":1\r\n");
+    assert_eq!(client.call("CONFIG SET notify-keyspace-events KA"), OK);
+    subscriber.call(&format!("SUBSCRIBE __keyspace@0__:{b}"));
+    assert_eq!(client.call(&format!("SUNIONSTORE {b} {a} {b}")), ":51\r\n");
+    let reply = client.exec(&format!("RENAME {a} {b}; SCARD {b}; PERSIST {b}; EXISTS {a} {c}"));
+    assert_eq!(reply, "*4\r\n+OK\r\n:50\r\n:1\r\n:0\r\n");
+    assert_eq!(heard(&mut subscriber, 3), ["persist", "rename_to", "sunionstore"]);
+    // A large key that is only overwritten does not travel.
+    assert_eq!(client.call(&format!("SET {c} small")), OK);
+    assert_eq!(
+        client.exec(&format!("COPY {c} {b}; RENAME {c} {b}; GET {b}")),
+        "*3\r\n:0\r\n+OK\r\n$5\r\nsmall\r\n"
+    );
 }
 
 /// The keys share a partition, so the node does lead both.

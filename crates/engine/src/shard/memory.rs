@@ -33,9 +33,8 @@ use ringfort_store::{BloomDefaults, Evictor, ExpiredKey, MemoryLimit, Policy, St
 use ringfort_wire::distributed::Step;
 use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::settings::{
-    BF_ERROR_RATE, BF_EXPANSION_FACTOR, BF_INITIAL_SIZE, HASH_MAX_LISTPACK_ENTRIES, HASH_MAX_LISTPACK_VALUE,
-    LFU_DECAY_TIME, LFU_LOG_FACTOR, MAXMEMORY_POLICY, MAXMEMORY_SAMPLES, SET_MAX_INTSET_ENTRIES,
-    SET_MAX_LISTPACK_ENTRIES, SET_MAX_LISTPACK_VALUE, ZSET_MAX_LISTPACK_ENTRIES, ZSET_MAX_LISTPACK_VALUE,
+    BF_ERROR_RATE, BF_EXPANSION_FACTOR, BF_INITIAL_SIZE, LFU_DECAY_TIME, LFU_LOG_FACTOR, MAXMEMORY_POLICY,
+    MAXMEMORY_SAMPLES,
 };
 use ringfort_wire::transaction::Commands;
 use ringfort_wire::{ClusterMap, GroupId};
@@ -131,15 +130,7 @@ pub fn share(map: &ClusterMap) -> MemoryLimit {
             },
             Err(_) => BloomDefaults::default(),
         },
-        thresholds: Thresholds {
-            hash_entries: word(HASH_MAX_LISTPACK_ENTRIES),
-            hash_value_bytes: word(HASH_MAX_LISTPACK_VALUE),
-            set_integers: word(SET_MAX_INTSET_ENTRIES),
-            set_entries: word(SET_MAX_LISTPACK_ENTRIES),
-            set_value_bytes: word(SET_MAX_LISTPACK_VALUE),
-            sorted_set_entries: word(ZSET_MAX_LISTPACK_ENTRIES),
-            sorted_set_value_bytes: word(ZSET_MAX_LISTPACK_VALUE),
-        },
+        thresholds: Thresholds::of_settings(|name| map.setting_integer(name)),
     }
 }
 

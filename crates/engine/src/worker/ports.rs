@@ -28,7 +28,7 @@ use ringfort_session::clients::{ClientMemory, Clients};
 use ringfort_session::hub::HUB_CLIENT;
 use ringfort_session::slab::Slab;
 use ringfort_session::{Answer, TOO_MANY_LARGE, Ticket};
-use ringfort_store::{LargeValue, REPLY_BYTES_MAX, Store};
+use ringfort_store::{KEYS_BYTES_MAX, LargeValue, Store};
 use ringfort_wire::request::{Reply, Status};
 use ringfort_wire::working::Working;
 use ringfort_wire::{ClusterMap, GroupId, MetaAnswer};
@@ -286,7 +286,7 @@ impl Ports for PortTable {
     }
 
     fn reply_owned(&mut self, origin: Origin, reply: Vec<u8>) {
-        let is_large = self.limits.large_reply_bytes < reply.len() && reply.len() <= REPLY_BYTES_MAX;
+        let is_large = self.limits.large_reply_bytes < reply.len() && reply.len() <= KEYS_BYTES_MAX;
         match origin {
             Origin::Link { .. } | Origin::Client { .. } if is_large => {
                 self.reply_pieces(origin, vec![reply.into()])

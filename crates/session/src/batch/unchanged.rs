@@ -7,7 +7,7 @@
 
 use super::{Batch, Entry, Kind};
 use crate::connection::Connection;
-use crate::{Host, Slots, Ticket};
+use crate::{FastCommand, Host, Session, Slots, Ticket};
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_wire::request::NEEDS_LOG;
 
@@ -39,10 +39,24 @@ impl Credit {
         self.scripts = if self.scripts > CREDIT_MIN { self.scripts - MISS_COST } else { -SCRIPT_MISS_COST };
     }
 
-    /// Whether a command is worth the try.
+    /// Whether a command may be worth the try.
     #[inline]
     pub(super) fn allows(&self, spec: &CommandSpec) -> bool {
         self.commands >= CREDIT_MIN && may_be_unchanged(spec.command)
+    }
+
+    /// Whether it is, with so many arguments, including its name.
+    #[inline]
+    fn allows_with(&self, spec: &CommandSpec, args: usize) -> bool {
+        self.allows(spec) && (spec.command != Command::Set || matches!(args, 4 | 6))
+    }
+
+    fn count_hit(&mut self) {
+        self.commands = CREDIT_MAX.min(self.commands + 1);
+    }
+
+    fn count_miss(&mut self) {
+        self.commands = (self.commands - MISS_COST).max(-MISS_COST);
     }
 }
 
@@ -53,7 +67,7 @@ fn may_be_unchanged(command: Command) -> bool {
         command,
         C::Set | C::SetNx | C::Del | C::Unlink | C::Persist | C::Expire | C::PExpire | C::GetDel | C::SetBit
             | C::LPop | C::RPop | C::LMove | C::RPopLPush | C::ZPopMin | C::ZPopMax | C::ZRem
-            | C::SPop | C::SRem | C::SAdd | C::HDel | C::HSetNx
+            | C::SPop | C::SRem | C::SAdd | C::HDel | C::HSetNx | C::XReadGroup
     )
 }
 
@@ -61,6 +75,22 @@ impl Entry {
     /// Whether the entry is a write that goes as a read.
     pub(super) fn is_tried(&self) -> bool {
         self.kind == Kind::Read && self.spec.is_write
+    }
+}
+
+impl Session {
+    /// Whether a cluster port should try to [answer](Self::answer_fast) a write at once.
+    #[inline]
+    pub fn tries_fast(&self, write: &FastCommand) -> bool {
+        self.batch.credit.allows_with(write.spec, write.args_len())
+    }
+
+    /// Records how that try has ended.
+    pub fn count_fast_try(&mut self, is_answered: bool) {
+        match is_answered {
+            true => self.batch.credit.count_hit(),
+            false => self.batch.credit.count_miss(),
+        }
     }
 }
 
@@ -74,8 +104,7 @@ impl Batch {
         connection: &Connection,
         host: &dyn Host,
     ) -> bool {
-        self.credit.allows(spec)
-            && (spec.command != Command::Set || matches!(args, 4 | 6))
+        self.credit.allows_with(spec, args)
             && matches!(slots, Slots::One(_))
             && connection.is_batched()
             // A cache answers a write to a lost partition at once, but would let this read wait.
@@ -90,7 +119,7 @@ impl Batch {
             _ => matches!(reply, b":0\r\n" | b"$-1\r\n" | b"*-1\r\n" | b"*0\r\n" | b"_\r\n"),
         };
         if is_empty && may_be_unchanged(spec.command) {
-            self.credit.commands = CREDIT_MAX.min(self.credit.commands + 1);
+            self.credit.count_hit();
         } else if is_empty && spec.command.is_script() {
             self.credit.scripts = CREDIT_MAX.min(self.credit.scripts + 1);
         }
@@ -101,7 +130,7 @@ impl Batch {
         let index = self.position(ticket).filter(|_| error == NEEDS_LOG.strip_prefix(b"-"));
         let Some(entry) = index.map(|index| &mut self.entries[index]) else { return false };
         entry.kind = Kind::Write;
-        self.credit.commands = (self.credit.commands - MISS_COST).max(-MISS_COST);
+        self.credit.count_miss();
         true
     }
 }

@@ -40,6 +40,12 @@ pub struct FastCommand {
 }
 
 impl FastCommand {
+    /// The number of arguments, including the name.
+    #[inline]
+    pub(crate) fn args_len(&self) -> usize {
+        self.args.len()
+    }
+
     /// Whether all keys of the command are in [`FastCommand::slot`].
     #[inline]
     pub fn is_in_one_slot(&self) -> bool {

@@ -2,11 +2,11 @@
 
 use core::cell::RefCell;
 
-use ringfort_ordered::{OrderedMap, map::Entry};
+use ringfort_ordered::{OrderedMap, OrderedSet, map::Entry};
 use ringfort_resp::{Command, ReplyWriter};
 
 use super::record::DecodedRecord;
-use super::{MOVED_BYTES_MAX, encode_change, encode_event};
+use super::{MOVED_BYTES_MAX, encode_change, events_by_key};
 use crate::commands::CopyOptions;
 use crate::error::CommandError;
 use crate::keyspace::changes::Change;
@@ -105,7 +105,7 @@ impl<'a> Scratch<'a> {
             return Err(Malformed.into());
         }
         let name = Name { key, database };
-        if let Some(decoded) = DecodedRecord::decode(record, pace).await? {
+        if let Some(decoded) = DecodedRecord::decode(&[record], pace).await? {
             let place = self.store.locate(name)?;
             decoded.put(&mut self.store, place, key);
         }
@@ -176,18 +176,11 @@ impl<'a> Scratch<'a> {
 
     /// The keys that the command has changed, in the order of their first events, each with its encoded events.
     fn changed_keys<'b>(&'b self, changes: &'b [Change]) -> Vec<(Name<'b>, Vec<u8>)> {
-        let (mut changed, mut indexes) = (Vec::new(), OrderedMap::new());
-        for change in changes {
-            let name = Name { key: &change.key, database: change.database };
-            let index = *indexes.entry(name).or_insert_with(|| {
-                changed.push((name, Vec::new()));
-                changed.len() - 1
-            });
-            changed[index].1.push(encode_event(change));
-        }
+        let mut changed = events_by_key(changes);
+        let with_events: OrderedSet<_> = changed.iter().map(|(name, _)| *name).collect();
         // XREADGROUP changes a stream without an event, but gives it a new version.
         for (name, value_version) in &self.value_versions {
-            if !indexes.contains_key(name) && value_version_of(self.store.record_of(*name)) != *value_version
+            if !with_events.contains(name) && value_version_of(self.store.record_of(*name)) != *value_version
             {
                 changed.push((*name, Vec::new()));
             }

@@ -36,7 +36,6 @@ pub(super) fn write_start(
     if out.len() + bytes > bytes_max {
         return Err(too_large(record.key(), bytes));
     }
-    out.reserve(bytes);
     match record.large() {
         Some(large) => out.extend_from_slice(&large.value_version.to_le_bytes()),
         None => out.extend_from_slice(record.stored()),
@@ -44,37 +43,52 @@ pub(super) fn write_start(
     Ok(())
 }
 
-/// Appends the parts of the value of `key`, if it is a large collection.
-///
-/// # Errors
-/// `out` has become longer than `bytes_max`.
+/// Appends the parts of `value` from the entry `next` on, if it is a large collection. Stops once `out` has more than `bytes`,
+/// and then returns the first entry that is left.
 pub(super) async fn write_parts(
-    key: &[u8],
     value: Value<'_>,
+    mut next: u64,
     out: &mut Vec<u8>,
-    bytes_max: usize,
+    bytes: usize,
     pace: &mut Pace,
-) -> Result<(), CommandError> {
-    let Value::Large(body) = value else { return Ok(()) };
-    let ((len, bytes), first, mut next) = (value.size(), out.len(), 0);
-    pace.expect(len + bytes / BYTES_PER_STEP).await;
+) -> Option<u64> {
+    let Value::Large(body) = value else { return None };
+    let (len, value_bytes) = value.size();
+    pace.expect(len + value_bytes / BYTES_PER_STEP).await;
     // Growing the buffer later would copy megabytes within one slice.
-    out.reserve(bytes + bytes / 64);
+    out.reserve(value_bytes.min(bytes) / 64 * 65 + 2 * PART_BYTES);
     loop {
         out.extend_from_slice(&[0; PART_HEAD_BYTES]);
         let start = out.len();
         let entries = body.write_entries(next, PART_BYTES, out);
         let part_len = out.len() - start;
         out[start - PART_HEAD_BYTES..start].copy_from_slice(&(part_len as u32).to_le_bytes());
-        if out.len() > bytes_max {
-            return Err(too_large(key, out.len() - first));
-        }
         if entries == 0 {
-            return Ok(());
+            return None;
         }
         next += entries;
+        if out.len() > bytes {
+            return Some(next);
+        }
         pace.spend(SEARCH + entries as usize + part_len / BYTES_PER_STEP).await;
     }
+}
+
+/// Appends all parts of the value of `key`, if it is a large collection.
+///
+/// # Errors
+/// `out` has become longer than `bytes_max`.
+pub(super) async fn write_all_parts(
+    key: &[u8],
+    value: Value<'_>,
+    out: &mut Vec<u8>,
+    bytes_max: usize,
+    pace: &mut Pace,
+) -> Result<(), CommandError> {
+    let first = out.len();
+    write_parts(value, 0, out, bytes_max, pace)
+        .await
+        .map_or(Ok(()), |_| Err(too_large(key, out.len() - first)))
 }
 
 /// A valid record that is not in a store yet.
@@ -89,22 +103,23 @@ enum DecodedValue {
 }
 
 impl DecodedRecord {
-    /// Decodes a record. No bytes stand for a key that does not exist, and give `None`.
+    /// Decodes a record from its pieces. No bytes stand for a key that does not exist, and give `None`.
     ///
     /// # Errors
     /// The bytes are not exactly one record.
-    pub(super) async fn decode(bytes: &[u8], pace: &mut Pace) -> Result<Option<Self>, Malformed> {
-        if bytes.is_empty() {
-            return Ok(None);
-        }
+    pub(super) async fn decode(pieces: &[&[u8]], pace: &mut Pace) -> Result<Option<Self>, Malformed> {
+        let (bytes, later) = match *pieces {
+            [] | [[]] => return Ok(None),
+            [first, ref later @ ..] => (first, later),
+        };
         pace.expect(bytes.len() / BYTES_PER_STEP).await;
         let ParsedRecord { kind, expires_at_ms, value, value_version, len, .. } =
             ParsedRecord::parse(bytes)?.filter(|parsed| parsed.name == NO_NAME).ok_or(Malformed)?;
         let value = match value_version {
             Some(value_version) => {
-                DecodedValue::Large(read_parts(kind, value_version, &bytes[len..], pace).await?)
+                DecodedValue::Large(read_parts(kind, value_version, &bytes[len..], later, pace).await?)
             }
-            None if len == bytes.len() => {
+            None if len == bytes.len() && later.is_empty() => {
                 match kind {
                     // A document may have millions of nodes, too many for one slice.
                     Kind::Json => check_paced(value, &mut Budget::new(pace)).await.map_err(|_| Malformed)?,
@@ -142,11 +157,12 @@ impl DecodedRecord {
     }
 }
 
-/// Builds a large collection from all of `bytes`.
-async fn read_parts(
+/// Builds a large collection from all of `bytes` and of the `later` pieces.
+async fn read_parts<'a>(
     kind: Kind,
     value_version: u64,
-    mut bytes: &[u8],
+    mut bytes: &'a [u8],
+    mut later: &[&'a [u8]],
     pace: &mut Pace,
 ) -> Result<Large, Malformed> {
     // The entries arrive in order and are appended, but a sorted set also inserts each into its second tree.
@@ -157,11 +173,15 @@ async fn read_parts(
     };
     let mut reader = PartsReader::new(NO_NAME, kind, None, value_version)?;
     loop {
+        if bytes.is_empty() {
+            bytes = later.split_off_first().ok_or(Malformed)?;
+        }
         let (head, rest) = bytes.split_first_chunk().ok_or(Malformed)?;
         let (part, rest) = rest.split_at_checked(PartsReader::part_len(*head)?).ok_or(Malformed)?;
         bytes = rest;
         if part.is_empty() {
-            return if rest.is_empty() { reader.finish().map(|(_, large, _)| large) } else { Err(Malformed) };
+            let is_all = rest.is_empty() && later.is_empty();
+            return if is_all { reader.finish().map(|(_, large, _)| large) } else { Err(Malformed) };
         }
         let entries = reader.read(part)?;
         pace.spend(entries * entry_steps + part.len() / BYTES_PER_STEP).await;

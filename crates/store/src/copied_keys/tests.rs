@@ -273,6 +273,38 @@ fn a_key_that_is_too_large_does_not_travel() {
 }
 
 #[test]
+fn a_key_of_any_type_arrives_in_pieces_as_it_does_whole() {
+    let (mut pair, many) = (Pair::new(50), numbers(3000));
+    for line in [
+        format!("SADD A:0 x {many}"),
+        format!("RPUSH A:1 {many}"),
+        format!("ZADD A:2 {many}"),
+        format!("HSET A:3 {many}"),
+        "HEXPIRE A:3 9 FIELDS 2 0 2".to_owned(),
+        "EXPIRE A:3 99".to_owned(),
+        format!("XADD A:4 1-1 {many}"),
+        format!("XADD A:4 1-2 {many}"),
+        "XGROUP CREATE A:4 g 0".to_owned(),
+        "XREADGROUP GROUP g c STREAMS A:4 >".to_owned(),
+    ] {
+        assert!(!pair.write(&line).starts_with(b"-"), "{line:.20}");
+    }
+    let target = &split("GET C:k").1[0];
+    for name in ["A:0", "A:1", "A:2", "A:3", "A:4"] {
+        let (source, mut first, mut pieces) = (&split(&format!("GET {name}")).1[0], [0; 8], 0);
+        while pieces == 0 || first != [0; 8] {
+            let range = [first, [0; 8]].concat();
+            let reply = pair.apply(Name::of_first(source), Command::Export, &[source, &range, b""]);
+            let (piece, next) = reply::bulk_content(&reply).unwrap().split_last_chunk().unwrap();
+            assert_eq!(pair.put(Name::of_first(target), piece), b"+OK\r\n");
+            (first, pieces) = (*next, pieces + 1);
+        }
+        assert!(pieces > 2 && pair.export("C:k") == pair.export(name), "{name} in {pieces} pieces");
+        pair.stores[1].check_invariants();
+    }
+}
+
+#[test]
 fn damaged_records_and_changes_are_errors_or_valid() {
     let mut pair = Pair::new(usize::MAX);
     let long = "x".repeat(65);

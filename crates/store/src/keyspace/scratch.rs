@@ -20,7 +20,8 @@ const FREED_AT_ONCE_CHUNKS: u64 = 32;
 
 impl Store {
     /// Creates an empty scratch store with this store's database, feature level, thresholds and limit on replies.
-    pub(crate) fn new_scratch(&self) -> Self {
+    #[must_use]
+    pub fn new_scratch(&self) -> Self {
         let host = Some(Box::new(Self::new(0, 0)));
         let mut scratch = Self { database: self.database, rules: self.rules, host, ..Self::new(0, 0) };
         scratch.set_implied_tags(&self.tags);
@@ -31,6 +32,10 @@ impl Store {
         let MemoryLimit { thresholds, command_bytes, .. } = *self.limit();
         scratch.set_limit(MemoryLimit { thresholds, command_bytes, ..MemoryLimit::default() });
         scratch
+    }
+
+    pub(crate) fn is_scratch(&self) -> bool {
+        self.host.is_some()
     }
 
     /// The place of a key of any slot; `None` unless this is a scratch store.

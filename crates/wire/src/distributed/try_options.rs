@@ -8,6 +8,7 @@ const HAS_MOMENT: u8 = 4;
 const MOVES_WITHIN_NODES: u8 = 16;
 const MOVES_BETWEEN_NODES: u8 = 32;
 const HAS_KNOWN_BLOCKS: u8 = 64;
+const HAS_NO_BUDGET: u8 = 128;
 
 /// The options of a `Try`: number (4), hold (1), overlay (4), flags (1), and the transaction's moment (8) and the number of
 /// known blocks (4) if flags say so.
@@ -34,6 +35,8 @@ pub struct TryOptions {
     pub moves_within_nodes: bool,
     /// Whether the commands are one half of any other move. A full node takes the data as an overdraft.
     pub moves_between_nodes: bool,
+    /// Whether `script-units` does not apply, because the work belongs to one command that has no budget within a partition.
+    pub has_no_budget: bool,
     /// The time of the attempt's latest grant, in milliseconds since 1970.
     pub(super) moment_ms: Option<u64>,
     /// The number of [hashes](super::KnownBlocks) in front of the EXEC.
@@ -68,6 +71,7 @@ impl TryOptions {
             moves
                 | (u8::from(self.keeps_writes) * KEEPS_WRITES)
                 | (u8::from(self.is_admitted) * IS_ADMITTED)
+                | (u8::from(self.has_no_budget) * HAS_NO_BUDGET)
                 | (u8::from(self.moment_ms.is_some()) * HAS_MOMENT)
                 | (u8::from(self.known_blocks != 0) * HAS_KNOWN_BLOCKS),
         );
@@ -82,6 +86,7 @@ impl TryOptions {
         let options = Self {
             moves_within_nodes: flags & MOVES_WITHIN_NODES != 0,
             moves_between_nodes: flags & MOVES_BETWEEN_NODES != 0,
+            has_no_budget: flags & HAS_NO_BUDGET != 0,
             moment_ms: (flags & HAS_MOMENT != 0).then(|| r.u64()).transpose()?,
             known_blocks: if flags & HAS_KNOWN_BLOCKS == 0 { 0 } else { r.u32()? },
             ..options

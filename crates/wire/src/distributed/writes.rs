@@ -4,7 +4,7 @@ use crate::frame::{Reader, put_bytes};
 use ringfort_ring::PartitionId;
 use twox_hash::XxHash3_64;
 
-/// Most bytes of the encoded writes of one transaction, over all its partitions. They fit one frame.
+/// Most bytes of the encoded writes in one step, so that they fit one frame. A larger transaction [stages](super::Step::Stage) them.
 pub const WRITES_BYTES_MAX: usize = 48 << 20;
 
 /// One write: seed (8), checksum of its reply (4), hold (1), and then either the length (4) and the bytes of a command, or a length

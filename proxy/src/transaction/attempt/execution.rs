@@ -59,7 +59,8 @@ impl Attempt {
             holds: holds.collect(),
             seed: self.seed,
             strategy: plan.strategy.clone(),
-            needs: plan.needs,
+            has_all_databases: plan.has_all_databases,
+            has_tiny_pieces: environment.has_tiny_pieces,
         }))
     }
 
@@ -153,8 +154,7 @@ impl Attempt {
         }
         self.reply = outcome.reply;
         // An execution without writes commits too: only that shows that it has read under holds that all still existed.
-        self.number_and_commit(outcome.publishers, environment, plan, out);
-        None
+        self.number_and_commit(outcome.publishers, environment, plan, out)
     }
 }
 
@@ -164,7 +164,7 @@ fn end_of(stop: Stop, plan: &mut Plan) -> End {
         Stop::WatchedKeyChanged => return End::NotExecuted(plan.nil()),
         Stop::WorkerFull => return End::AwaitsMemory,
         Stop::NeedsSlots(slots) => plan.meet(slots),
-        Stop::Needs(needs) => plan.require(needs),
+        Stop::NeedsAllDatabases => plan.require_all_databases(),
         Stop::NeedsRoom(needs) => plan.needs_room(&needs),
         Stop::NeedsPace(pace) => plan.strategy.pace = pace,
         Stop::Again => {}

@@ -44,7 +44,7 @@ impl Attempt {
         environment: &Environment,
         plan: &mut Plan,
         out: &mut Output,
-    ) {
+    ) -> Option<End> {
         if let Some(stamper) = &plan.strategy.stamper {
             let count = self.parts.iter().filter(|part| !part.writes.is_empty()).count();
             for (i, part) in self.parts.iter_mut().filter(|part| !part.writes.is_empty()).enumerate() {
@@ -64,9 +64,7 @@ impl Attempt {
         if !publishers.is_empty() {
             self.ask_for_sequence_numbers(publishers, plan, out);
         }
-        if self.phase != Phase::Sequencing {
-            self.begin_phase(Phase::Committing, 0..1, plan, out);
-        }
+        if self.phase == Phase::Sequencing { None } else { self.commit_writes(environment, plan, out) }
     }
 
     #[cold]
@@ -112,9 +110,9 @@ impl Attempt {
         Ok(State::Held)
     }
 
-    /// Gives the members their sequence numbers, in their order, and commits.
+    /// Gives the members their sequence numbers, in their order, and adds their use to the writes.
     #[cold]
-    pub(super) fn commit_sequenced(&mut self, plan: &mut Plan, out: &mut Output) {
+    pub(super) fn use_sequence_numbers(&mut self, plan: &mut Plan) {
         let answered = self.parts.iter().flat_map(|part| SequenceNumber::decode_all(&part.replies));
         let first: OrderedMap<_, _> =
             answered.map(|sequence_number| (sequence_number.sequence, sequence_number)).collect();
@@ -144,7 +142,6 @@ impl Attempt {
             self.writes_bytes += write.len();
             part.writes.splice(..0, write);
         }
-        self.begin_phase(Phase::Committing, 0..1, plan, out);
     }
 }
 

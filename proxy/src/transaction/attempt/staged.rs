@@ -3,13 +3,15 @@
 //! A write that does not fit in one log entry is cut into pieces. They are *staged* in their partitions, a few at a time, before
 //! the attempt takes any hold. Each partition then tries only its first piece, which is enough to find what refuses the whole
 //! command, such as a key of another type. `Commit` and `Run` carry no writes, and the replies come with the answers to `Run`.
+//!
+//! Any other transaction whose writes do not fit one `Commit` stages them after its last `Try`, while it keeps its holds.
 
-use super::{Attempt, End, MALFORMED, Phase, State};
+use super::{Attempt, End, MALFORMED, Phase, State, writes_too_large};
 use crate::route::{self, Route};
 use crate::transaction::plan::Plan;
 use crate::transaction::{Environment, Output};
 use ringfort_ordered::{OrderedMap, OrderedSet};
-use ringfort_resp::{Command, error_reply, reply};
+use ringfort_resp::{Command, error_reply, level, reply};
 use ringfort_session::{ClientCommand, PIECE_ELEMENTS_MAX, Pieces};
 use ringfort_store::check_element;
 use ringfort_wire::distributed::{ARG_BYTES, Step, StepAnswer, Write, WriteSource, Writes};
@@ -79,6 +81,58 @@ impl Attempt {
             self.unanswered += 1;
         }
         None
+    }
+
+    /// Asks the home to commit the tried writes, or begins to stage them.
+    pub(super) fn commit_writes(
+        &mut self,
+        environment: &Environment,
+        plan: &Plan,
+        out: &mut Output,
+    ) -> Option<End> {
+        let can_stage =
+            || environment.map.as_ref().is_some_and(|map| map.feature_level >= level::SHARED_HOLDS);
+        let is_large = self.writes_bytes > plan.commit_bytes_max();
+        if (is_large || environment.has_tiny_pieces) && can_stage() {
+            self.stage_writes(environment, plan, out);
+        } else if is_large {
+            return Some(writes_too_large(plan.commit_bytes_max()));
+        } else {
+            self.begin_phase(Phase::Committing, 0..1, plan, out);
+        }
+        None
+    }
+
+    /// Sends the next pieces of the tried writes, or the `Commit` after the last one.
+    #[cold]
+    pub(super) fn stage_writes(&mut self, environment: &Environment, plan: &Plan, out: &mut Output) {
+        self.phase = Phase::StagingWrites;
+        let (id, home) = (self.id, self.parts[0].partition);
+        let mut room = if environment.has_tiny_pieces { 1 } else { ROUND_BYTES_MAX };
+        for part in &mut self.parts {
+            let left = &part.writes[part.staged_bytes..];
+            let mut later = Writes::new(left);
+            while left.len() - later.as_bytes().len() < room && later.next().is_some() {}
+            let bytes = left.len() - later.as_bytes().len();
+            if bytes == 0 {
+                continue;
+            }
+            // No fence is needed: once the attempt is aborted, its `Commit` finds no hold.
+            let (growth, position, writes) = (bytes as u64, part.pieces, Writes::new(&left[..bytes]));
+            let step = Step::Stage { id, home, known_fence: u64::MAX, growth, position, writes };
+            out.send(id.number(), part.partition, &step);
+            (part.state, part.pieces, part.staged_bytes) =
+                (State::Asked, position + 1, part.staged_bytes + bytes);
+            room = room.saturating_sub(bytes);
+            self.unanswered += 1;
+        }
+        if self.unanswered == 0 {
+            for part in self.parts.iter_mut().filter(|part| part.pieces != 0) {
+                part.writes = Writes::PIECES.as_bytes().to_vec();
+            }
+            self.writes_bytes = self.parts.iter().map(|part| part.writes.len()).sum();
+            self.begin_phase(Phase::Committing, 0..1, plan, out);
+        }
     }
 
     /// Takes the answer to the `Try` of a part's first piece.

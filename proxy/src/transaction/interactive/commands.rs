@@ -24,9 +24,9 @@ pub(super) fn only_hold(context: &Context, command: &ClientCommand<'_>) -> Optio
     }
     let mut holds = key_slots(command).map(|slot| context.hold_of(slot));
     let first = holds.next()?;
-    let is_plain =
-        |hold: &HoldId| !sorts_over_slots(command) && !context.writes.must_copy(hold.partition, command);
-    first.filter(|_| !command.spec.command.is_script() && holds.all(|hold| hold == first)).filter(is_plain)
+    first.filter(|_| {
+        !command.spec.command.is_script() && !sorts_over_slots(command) && holds.all(|hold| hold == first)
+    })
 }
 
 /// Executes a command whose arity is right, and returns its reply.
@@ -43,9 +43,6 @@ pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) 
     }
     if holds.iter().all(|hold| *hold == holds[0]) {
         let hold = holds.first().map_or_else(|| context.any_hold(), |hold| Ok(*hold))?;
-        if context.writes.must_copy(hold.partition, command) {
-            return copied_keys::execute(context, command, &holds).await;
-        }
         return context.call(hold, route::encode_whole(command, Vec::new())).await;
     }
     let (spec, args) = (command.spec, command.args);
@@ -157,7 +154,7 @@ async fn read_streams(
     let keys = key_range(command);
     // Each stream's command has a copy of the options.
     if keys.len() * bytes_beside(command, &keys, keys.len()) > WRITES_BYTES_MAX {
-        return Err(too_many_writes());
+        return Err(too_many_writes(WRITES_BYTES_MAX));
     }
     let of_stream = |(key, hold): (usize, &HoldId)| {
         let indexes = (1..keys.start).chain([key, key + keys.len()]);

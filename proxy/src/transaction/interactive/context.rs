@@ -9,10 +9,9 @@ use super::writes::KeptWrites;
 use super::{Exchange, Granted, Request, Shared, Start, Stop, Strategy};
 use crate::transaction::attempt::{COPY_SLICE_BYTES, REPLIES_BYTES_MAX, exceeds_one_answer};
 use crate::transaction::deadlines::{time_limit_ms, took_too_long};
-use crate::transaction::plan::{Needs, resolve_writes};
+use crate::transaction::plan::resolve_writes;
 use core::sync::atomic::Ordering::Relaxed;
 use core::task::Poll;
-use parking_lot::Mutex;
 use ringfort_lua::Limits;
 use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, Protocol, reply};
@@ -27,6 +26,8 @@ use ringfort_wire::monitored::LIST_BYTES_MAX;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
 use ringfort_wire::{ClusterMap, settings};
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 
 /// Holds in one partition after which the next one takes all its other slots. That bounds the round trips of a script that
@@ -36,6 +37,9 @@ const HOLDS_MAX: usize = 32;
 const WORKER_BYTES_MAX: usize = 256 << 20;
 /// Bytes up to which an execution goes on however much the others hold.
 const SMALL_BYTES: usize = 512 << 10;
+
+/// Room for what an attempt adds to large writes, which would otherwise be copied once more.
+const ADDED_BYTES: usize = 256;
 
 /// Names one hold of the attempt: its partition, and its place among that partition's holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -113,6 +117,10 @@ pub(super) struct Context {
     pub(super) limits: Limits,
     /// The work that counts towards the budget so far, in steps.
     pub(super) work: u64,
+    /// Whether the work of the commands that are tried next does not count.
+    pub(super) has_no_budget: bool,
+    /// See [`Limits::has_tiny_pieces`](crate::Limits::has_tiny_pieces).
+    pub(super) has_tiny_pieces: bool,
     /// The memory of the running scripts.
     pub(super) script_bytes: usize,
     /// The replies that wait for the end of an EXEC, in bytes.
@@ -123,14 +131,14 @@ pub(super) struct Context {
     /// What TIME answers in the running script, in µs since 1970.
     pub(super) script_time_us: u64,
     time_limit_ms: u64,
-    exchange: Arc<Mutex<Exchange>>,
+    exchange: Rc<RefCell<Exchange>>,
     holds: OrderedMap<PartitionId, Vec<Hold>>,
     /// `None` if the attempt holds nothing.
     home: Option<PartitionId>,
     last_try: u32,
-    pub(super) writes: KeptWrites,
-    /// What the attempt has had from its start.
-    pub(super) needs: Needs,
+    writes: KeptWrites,
+    /// Whether the attempt holds all slots, and the unsharded databases too.
+    pub(super) has_all_databases: bool,
     /// What the present command has collected from earlier requests, in bytes.
     pub(super) command_bytes: usize,
     /// Set while the halves of a [move](Self::move_all) are tried: whether their holds are on the same nodes.
@@ -142,8 +150,8 @@ pub(super) struct Context {
 }
 
 impl Context {
-    pub(super) fn new(start: Start, exchange: Arc<Mutex<Exchange>>) -> Self {
-        let Start { shared, map, command, holds, seed, strategy, needs } = start;
+    pub(super) fn new(start: Start, exchange: Rc<RefCell<Exchange>>) -> Self {
+        let Start { shared, map, command, holds, seed, strategy, has_all_databases, has_tiny_pieces } = start;
         let (units, bytes) =
             (map.setting_integer(settings::SCRIPT_UNITS).cast_unsigned(), map.script_bytes());
         let first_hold =
@@ -166,8 +174,10 @@ impl Context {
             home: holds.first().map(|hold| hold.partition),
             holds: holds.into_iter().map(first_hold).collect(),
             last_try: 0,
-            writes: KeptWrites::new(needs.copy_on_write),
-            needs,
+            writes: KeptWrites::default(),
+            has_tiny_pieces,
+            has_no_budget: false,
+            has_all_databases,
             command_bytes: 0,
             moves_within_nodes: None,
             counted_bytes: 0,
@@ -180,8 +190,8 @@ impl Context {
     /// Suspends the execution until `request` is answered.
     pub(super) async fn request(&mut self, request: Request) -> Result<Vec<Vec<u8>>, Stop> {
         self.copied_bytes = 0;
-        *self.exchange.lock() = Exchange { request: Some(request), answers: None, bytes: self.bytes() };
-        let take = || self.exchange.lock().answers.take().map_or(Poll::Pending, Poll::Ready);
+        *self.exchange.borrow_mut() = Exchange { request: Some(request), answers: None, bytes: self.bytes() };
+        let take = || self.exchange.borrow_mut().answers.take().map_or(Poll::Pending, Poll::Ready);
         let answers = core::future::poll_fn(|_| take()).await;
         self.count_bytes(answers.iter().map(Vec::len).sum())?;
         Ok(answers)
@@ -339,10 +349,16 @@ impl Context {
 
     /// Like [`Self::write_all`], for writes that add to one hold what they remove from another.
     pub(super) async fn move_all(&mut self, calls: Vec<Call>) -> Result<(), Stop> {
-        if let [(one, _), (other, _)] = calls[..] {
-            self.moves_within_nodes =
-                Some(super::moves::share_nodes(&self.map, [one.partition, other.partition]));
+        match calls[..] {
+            [(one, _), (other, _)] => self.move_between([one, other], calls).await,
+            _ => self.write_all(calls).await,
         }
+    }
+
+    /// Like [`Self::move_all`], for some of the writes of a move between `holds`.
+    pub(super) async fn move_between(&mut self, holds: [HoldId; 2], calls: Vec<Call>) -> Result<(), Stop> {
+        self.moves_within_nodes =
+            Some(super::moves::share_nodes(&self.map, holds.map(|hold| hold.partition)));
         let result = self.write_all(calls).await;
         self.moves_within_nodes = None;
         result
@@ -355,7 +371,7 @@ impl Context {
         replies: &mut [Vec<u8>],
     ) -> Result<(), Stop> {
         if batches.values().any(|batch| batch.commands.len() > WRITES_BYTES_MAX + (1 << 20)) {
-            return Err(too_many_writes());
+            return Err(too_many_writes(WRITES_BYTES_MAX));
         }
         let mut replies_bytes = 0;
         let command_bytes = self.command_bytes;
@@ -380,7 +396,7 @@ impl Context {
                             .iter()
                             .zip(elements)
                             .for_each(|(at, reply)| replies[*at] = reply.to_vec());
-                        self.work = self.work.saturating_add(work);
+                        self.work = self.work.saturating_add(if self.has_no_budget { 0 } else { work });
                         if effect == Effect::Keep && !writes.as_bytes().is_empty() {
                             self.keep(
                                 id,
@@ -432,6 +448,7 @@ impl Context {
         }
         let mut options = TryOptions::new(self.last_try, hold.number, hold.overlay);
         options.moves_within_nodes = self.moves_within_nodes == Some(true);
+        options.has_no_budget = self.has_no_budget;
         options.moves_between_nodes = self.moves_within_nodes == Some(false);
         (id.partition, options.keeping_writes(effect == Effect::Keep).admitted(self.mode.is_admitted), exec)
     }
@@ -449,8 +466,22 @@ impl Context {
         self.home.map_or(Ok(()), |home| self.writes.add(home, &write))
     }
 
-    pub(super) fn take_writes(&mut self) -> Result<OrderedMap<PartitionId, Vec<u8>>, Stop> {
-        core::mem::take(&mut self.writes).finish()
+    /// Takes the encoded writes for each partition's `Run`.
+    pub(super) async fn take_writes(&mut self) -> Result<OrderedMap<PartitionId, Vec<u8>>, Stop> {
+        let (bytes, mut all) = (self.writes.bytes(), OrderedMap::new());
+        for (partition, pieces) in core::mem::take(&mut self.writes).into_pieces() {
+            let (len, mut pieces) = (pieces.iter().map(Vec::len).sum::<usize>(), pieces.into_iter());
+            let mut joined = pieces.next().unwrap_or_default();
+            if joined.len() < len {
+                joined.reserve_exact(len + ADDED_BYTES - joined.len());
+            }
+            for piece in pieces {
+                joined.extend_from_slice(&piece);
+                self.count_copy(piece.len(), bytes).await?;
+            }
+            all.insert(partition, joined);
+        }
+        Ok(all)
     }
 
     /// Encodes a command in `database`, with the protocol of the next `Try`.
@@ -465,10 +496,10 @@ impl Drop for Context {
     }
 }
 
-pub(super) fn too_many_writes() -> Stop {
+pub(super) fn too_many_writes(bytes_max: usize) -> Stop {
     Stop::at_limit(
         "ERR the transaction writes too much; split it into several, give its keys one hash tag, or use database 16",
-        "48 MiB of writes",
+        &format!("{} MiB of writes", bytes_max >> 20),
     )
 }
 

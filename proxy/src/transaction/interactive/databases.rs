@@ -7,7 +7,7 @@
 use super::Stop;
 use super::context::{Context, Effect, HoldId};
 use crate::route;
-use crate::transaction::plan::{Needs, needs_all_databases};
+use crate::transaction::plan::needs_all_databases;
 use ringfort_resp::{Command, error_reply};
 use ringfort_session::{ClientCommand, Slots};
 use ringfort_wire::request::CommandBody;
@@ -26,7 +26,7 @@ pub(super) fn is_flush_or_swap(command: Command) -> bool {
 pub(super) fn only_hold(context: &Context, command: &ClientCommand<'_>) -> Option<HoldId> {
     let name = command.spec.command;
     hold_of_database(context, command)
-        .filter(|_| context.needs.all_databases && !name.is_script() && !is_flush_or_swap(name))
+        .filter(|_| context.has_all_databases && !name.is_script() && !is_flush_or_swap(name))
 }
 
 /// Executes a flush, a swap, or any command of an unsharded database.
@@ -35,8 +35,8 @@ pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) 
     if is_flush_or_swap(command.spec.command) && context.strategy.is_of_pipelines {
         return Err(Stop::refused("ERR a flush cannot be part of a batch"));
     }
-    if needs_all_databases(command) && !context.needs.all_databases {
-        return Err(Stop::Needs(Needs { all_databases: true, ..context.needs }));
+    if needs_all_databases(command) && !context.has_all_databases {
+        return Err(Stop::NeedsAllDatabases);
     }
     context.require_all_slots()?;
     let mut whole = route::encode_whole(command, Vec::new());

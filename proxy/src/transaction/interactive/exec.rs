@@ -6,7 +6,7 @@ use super::runs::{Runs, key_hashes, label_of, report_cost};
 use super::script::Ended;
 use super::{Stop, commands, copied_keys};
 use crate::transaction::attempt::REPLIES_BYTES_MAX;
-use crate::transaction::plan::{Needs, is_about_all_keys};
+use crate::transaction::plan::is_about_all_keys;
 use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands, Slots};
@@ -61,7 +61,7 @@ impl Wave {
 fn may_share_copied_keys(context: &Context, command: &ClientCommand<'_>) -> bool {
     use Command::{PfCount, Rename, RenameNx, SDiff, SInter, SInterCard, SUnion, ZDiff, ZInter, ZUnion};
     // Their events would follow those of the wave's later commands.
-    context.needs == Needs::default()
+    !context.has_all_databases
         && context.strategy.stamper.is_none()
         && command.slots == Slots::Many
         && matches!(

@@ -201,7 +201,6 @@ impl Runs {
         run.record_slots(&command);
         let has_other_keys = slots == Slots::None
             || is_about_all_keys(&command)
-            || context.needs.copy_on_write && spec.is_write
             || matches!(spec.command, Command::Sort | Command::SortRo);
         if self.states.len() > 1 && (has_other_keys || !self.keeps_order(i, &command)) {
             return Err(IN_TURN);

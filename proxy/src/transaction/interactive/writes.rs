@@ -5,24 +5,20 @@
 //! and later writes give the same replies.
 //!
 //! # Invariants
-//! - A copy keeps its value if a later write may read it, because the `Run` executes that write again. If the commit is then too
-//!   large, the transaction starts again and [makes copies](Needs::copy_on_write) of the results of such writes.
+//! - A copy keeps its value if a later write may read it, because the `Run` executes that write again.
 
 use super::Stop;
 use super::context::too_many_writes;
-use crate::transaction::plan::Needs;
+use crate::transaction::attempt::{ALL_WRITES_BYTES_MAX, COPY_SLICE_BYTES};
 use core::ops::RangeInclusive;
 use ringfort_ordered::OrderedMap;
 use ringfort_resp::commands::is_option;
 use ringfort_resp::{Command, parse_i64};
 use ringfort_ring::PartitionId;
-use ringfort_session::{ClientCommand, encode_command};
+use ringfort_session::encode_command;
 use ringfort_wire::distributed::copied_keys::without_value;
-use ringfort_wire::distributed::{WRITES_BYTES_MAX, Write, WriteSource, Writes};
+use ringfort_wire::distributed::{Write, WriteSource, Writes};
 use ringfort_wire::request::CommandBody;
-
-/// Most bytes of the writes while copies among them may still be overwritten or deleted.
-const COPIED_BYTES_MAX: usize = 256 << 20;
 
 /// The writes of one execution.
 #[derive(Debug, Default)]
@@ -32,9 +28,6 @@ pub(super) struct KeptWrites {
     /// For each partition and database, the copies that no write has read: their keys, and the indexes of their pieces.
     unread: OrderedMap<(PartitionId, u8), OrderedMap<Vec<u8>, usize>>,
     bytes: usize,
-    unread_bytes: usize,
-    has_read_copy: bool,
-    copies_on_write: bool,
 }
 
 /// What a write does with the old values of its keys.
@@ -47,25 +40,8 @@ enum Access {
 }
 
 impl KeptWrites {
-    pub(super) fn new(copies_on_write: bool) -> Self {
-        Self { copies_on_write, ..Self::default() }
-    }
-
     pub(super) fn bytes(&self) -> usize {
         self.bytes
-    }
-
-    /// Whether a command with keys in one hold must be executed with copied keys, so that no write reads a copy.
-    pub(super) fn must_copy(&self, partition: PartitionId, command: &ClientCommand<'_>) -> bool {
-        let (spec, args) = (command.spec, command.args);
-        // A scratch store would lack the destination of MOVE, and the key of a subcommand.
-        self.copies_on_write
-            && spec.is_write
-            && !matches!(spec.command, Command::Move | Command::XGroup)
-            && self.unread.get(&(partition, command.database())).is_some_and(|copies| {
-                spec.keys_among(args.len(), |i| args.get(i)).any(|i| copies.contains_key(args.get(i)))
-            })
-            && matches!(access_of(spec.command, &args.rest().collect::<Vec<_>>()), Access::Reads)
     }
 
     /// Appends encoded writes.
@@ -74,49 +50,28 @@ impl KeptWrites {
         for write in Writes::new(writes) {
             let copied = self.follow(partition, &write);
             let pieces = self.pieces.entry(partition).or_default();
-            if pieces.is_empty() || copied.is_some() {
+            if copied.is_some() || pieces.last().is_none_or(|last| last.len() > COPY_SLICE_BYTES) {
                 pieces.push(Vec::new());
             }
             let last = pieces.len() - 1;
             write.encode(&mut pieces[last]);
             if let Some((database, key)) = copied {
                 self.unread.entry((partition, database)).or_default().insert(key.to_vec(), last);
-                self.unread_bytes += pieces[last].len();
                 pieces.push(Vec::new());
             }
         }
-        if self.bytes > COPIED_BYTES_MAX {
-            return Err(Stop::at_limit(
-                "ERR the transaction copies too much between slots; split it into several, give its keys one hash tag, or use \
-                 database 16",
-                "256 MiB of copies",
-            ));
-        }
-        self.check_commit(self.bytes - self.unread_bytes)
+        if self.bytes > ALL_WRITES_BYTES_MAX { Err(too_many_writes(ALL_WRITES_BYTES_MAX)) } else { Ok(()) }
     }
 
-    /// Returns the encoded writes for each partition's `Run`.
-    pub(super) fn finish(self) -> Result<OrderedMap<PartitionId, Vec<u8>>, Stop> {
-        self.check_commit(self.bytes)?;
-        let join =
-            |pieces: Vec<Vec<u8>>| <[_; 1]>::try_from(pieces).map_or_else(|all| all.concat(), |[only]| only);
-        Ok(self.pieces.into_iter().map(|(partition, pieces)| (partition, join(pieces))).collect())
-    }
-
-    fn check_commit(&self, bytes: usize) -> Result<(), Stop> {
-        match bytes > WRITES_BYTES_MAX {
-            true if self.has_read_copy && !self.copies_on_write => {
-                Err(Stop::Needs(Needs { copy_on_write: true, ..Needs::default() }))
-            }
-            true => Err(too_many_writes()),
-            false => Ok(()),
-        }
+    /// Returns the encoded writes for each partition's `Run`, in pieces.
+    pub(super) fn into_pieces(self) -> OrderedMap<PartitionId, Vec<Vec<u8>>> {
+        self.pieces
     }
 
     /// Notes what a write does to earlier copies. Returns its database and its key if it is a copy itself.
     fn follow<'a>(&mut self, partition: PartitionId, write: &Write<'a>) -> Option<(u8, &'a [u8])> {
         let body =
-            body_of(write).filter(|body| self.unread_bytes != 0 || body.command == Command::Put as u16)?;
+            body_of(write).filter(|body| !self.unread.is_empty() || body.command == Command::Put as u16)?;
         let (command, args, database) =
             (Command::from_u16(body.command)?, body.args().ok()?, body.database());
         match (command, access_of(command, &args)) {
@@ -145,7 +100,7 @@ impl KeptWrites {
     }
 
     fn keep_values(&mut self, partition: PartitionId, key: Option<&[u8]>) {
-        self.has_read_copy |= !self.take_unread(partition, 0..=u8::MAX, key).is_empty();
+        self.take_unread(partition, 0..=u8::MAX, key);
     }
 
     fn drop_values(&mut self, partition: PartitionId, databases: RangeInclusive<u8>, key: Option<&[u8]>) {
@@ -174,7 +129,6 @@ impl KeptWrites {
                 None => indexes.extend(core::mem::take(copies).into_values()),
             }
         }
-        self.unread_bytes -= indexes.iter().map(|index| self.pieces[&partition][*index].len()).sum::<usize>();
         indexes
     }
 }
@@ -199,7 +153,7 @@ fn body_of<'a>(write: &Write<'a>) -> Option<CommandBody<'a>> {
     CommandBody::decode(command).ok()
 }
 
-/// Encodes a copy without its value; `None` if it deletes its key.
+/// Encodes a copy without its value; `None` if it deletes its key or is a piece.
 fn emptied(copy: &[u8]) -> Option<Vec<u8>> {
     let write = Writes::new(copy).next()?;
     let body = body_of(&write)?;

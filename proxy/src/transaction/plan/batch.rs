@@ -1,7 +1,7 @@
 //! Divides the commands of an EXEC among its partitions, and joins their replies.
 
 use super::{
-    Needs, Part, Plan, is_about_all_keys, key_slots, needs_all_databases, slot_of_pattern, sorts_over_slots,
+    Part, Plan, is_about_all_keys, key_slots, needs_all_databases, slot_of_pattern, sorts_over_slots,
 };
 use crate::gather::{Gather, Join};
 use crate::route::{self, Route};
@@ -52,8 +52,10 @@ impl Plan {
                 self.met_slots.extend(slot);
             }
             self.is_interactive |= is_script && command.slots == Slots::Many;
-            self.require(Needs { all_databases: needs_all_databases(&command), ..self.needs });
-            self.is_interactive |= self.needs.all_databases || sorts_over_slots(&command);
+            if needs_all_databases(&command) {
+                self.require_all_databases();
+            }
+            self.is_interactive |= self.has_all_databases || sorts_over_slots(&command);
             if !self.is_interactive {
                 let source = parts.add(&command, encoded, exec, partitions);
                 self.is_interactive = source.is_none();

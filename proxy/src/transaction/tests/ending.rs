@@ -160,9 +160,9 @@ fn a_transaction_for_which_nothing_is_evicted_pauses_without_holds_and_then_fail
 #[test]
 fn replies_and_writes_are_bounded_over_all_partitions() {
     let (large, mut large_writes) = (vec![0; 129 << 20], Vec::new());
-    Write::new(0, None, WriteSource::Command(&large[..25 << 20])).encode(&mut large_writes);
+    Write::new(0, None, WriteSource::Command(&large)).encode(&mut large_writes);
     for (reply, writes, limit) in
-        [(&large[..], &[][..], "256 MiB of replies"), (b"*1\r\n:1\r\n", &large_writes, "48 MiB of writes")]
+        [(&large[..], &[][..], "256 MiB of replies"), (b"*1\r\n:1\r\n", &large_writes, "256 MiB of writes")]
     {
         let mut bench = Bench::trying(PAIR, &[1, 2]);
         let output =

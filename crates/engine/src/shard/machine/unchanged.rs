@@ -105,6 +105,10 @@ pub(super) fn answer(
     reply: &mut ReplyWriter<'_>,
     expired: &mut Vec<ExpiredKey>,
 ) -> bool {
+    if command == Command::XReadGroup && store.is_empty_group_read(database, context.now_ms, args) {
+        reply.null_array();
+        return true;
+    }
     let Some(test) = Test::of(command, args) else { return false };
     let (lookups, start) = (store.lookups(), reply.len());
     let out = &mut ReplyWriter::new(reply.buffer(), Protocol::Resp2);

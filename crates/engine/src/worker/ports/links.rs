@@ -5,7 +5,7 @@ use crate::shard::{Group, Origin};
 use crate::worker::replies::{LargeReply, LinkReplies};
 use bytes::Bytes;
 use ringfort_ring::PartitionId;
-use ringfort_store::REPLY_BYTES_MAX;
+use ringfort_store::KEYS_BYTES_MAX;
 use ringfort_wire::distributed::{HoldReport, WAITING_REQUESTS_MAX};
 use ringfort_wire::request::{Reply, Status};
 use ringfort_wire::working::{Overdue, Working};
@@ -56,7 +56,7 @@ impl PortTable {
         }
         match reply.status {
             // A reply that fits in no frame becomes an error, so that it brings down neither the node nor the link.
-            Status::Done(bytes) | Status::Refused(bytes) if bytes.len() > REPLY_BYTES_MAX => {
+            Status::Done(bytes) | Status::Refused(bytes) if bytes.len() > KEYS_BYTES_MAX => {
                 let reply = Reply { id: reply.id, status: Status::Refused(REPLY_TOO_LARGE) };
                 state.replies.put(&reply, &self.limits);
             }

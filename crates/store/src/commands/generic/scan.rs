@@ -180,7 +180,12 @@ fn position(record: Record<'_>) -> u64 {
 pub(crate) fn keys(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [pattern] = args else { return Err(CommandError::Arity("keys")) };
     let (slots, steps) = (reader.store().slots_of(reader.database)?, reader.keys_len() * KEY_STEPS);
+    let has_all_slots = slots.clone().count() == usize::from(SLOTS);
+    let bytes_max = crate::KEYS_BYTES_MAX.min(reader.store().limit().command_bytes as usize);
     reader.walk(&[], &[pattern], reply, async move |inputs, call| {
+        if has_all_slots {
+            call.reply_bytes_max = bytes_max;
+        }
         let (filter, mut count) = (Filter::new(parse_pattern(call.args[0])?, None), 0);
         call.pace.expect(steps).await;
         call.pace.spend(filter.compile_steps).await;

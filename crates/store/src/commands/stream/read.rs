@@ -22,6 +22,9 @@ const DELIVERY: usize = 2 * CHANGE;
 /// copied and compared for each stream. With one stream, any names fit.
 const NAMES_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
+/// How far the time at which a consumer was last seen may lag, in ms. A consumer that polls faster needs no log entry each time.
+const SEEN_LAG_MS: u64 = 10;
+
 const LAST_ENTRY_IN_GROUP_READ: &str = "ERR The + ID is meaningless in the context of XREADGROUP: you want to read the \
     history of this consumer by specifying a proper ID, or use the > ID to get new messages. The + ID would just return \
     an empty result set.";
@@ -186,6 +189,27 @@ pub(super) fn xreadgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWri
         call.pace.spend(3 * CHANGE + 2 * (names[0].len() + names[1].len()) / BYTES_PER_STEP).await;
         visit.end(stream, &mut call.changed)
     })
+}
+
+impl Store {
+    /// Whether an XREADGROUP would deliver nothing from its only stream, to a consumer that has just been seen.
+    pub fn is_empty_group_read(&self, database: u8, now_ms: u64, args: &[&[u8]]) -> bool {
+        let is_empty = || {
+            let query =
+                Query::parse(Command::XReadGroup, args, now_ms, self.rules.has_redis_8_options()).ok()?;
+            let (&[key, b">"], [group, consumer], None) = (query.streams, query.names?, query.claim_idle_ms)
+            else {
+                return None;
+            };
+            let record =
+                self.record_of(crate::Name { key, database }).filter(|record| !record.is_expired(now_ms))?;
+            let stream = record.value().stream().ok()??;
+            let group = stream.groups.group(group)?;
+            let seen_ms = stream.groups.consumer(&group, consumer)?.seen_ms;
+            Some(stream.last_id <= group.last_id && now_ms.abs_diff(seen_ms) < SEEN_LAG_MS)
+        };
+        is_empty() == Some(true)
+    }
 }
 
 /// Validates one stream of XREADGROUP. Returns the ID from which to reread pending entries (`None` asks for new

@@ -14,7 +14,7 @@ use ringfort_ordered::OrderedMap;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::{PartitionId, SLOTS};
 use ringfort_store::Task;
-use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Decision, Step, StepAnswer};
+use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Decision, Step, StepAnswer, Writes};
 use ringfort_wire::entry::Op;
 use ringfort_wire::frame::{Reader, WireError};
 use std::collections::VecDeque;
@@ -145,11 +145,16 @@ impl PartitionMachine {
         self.run_index = self.index;
         let decision = self.decisions.get(id).map(|decision| decision.as_bytes().to_vec());
         self.record_part(id, decision.as_deref().map(Decision::new), None);
+        let claimed: u64 = self.queues.grants_of(id).map(|grant| grant.claim.growth).sum();
         let pieces = self.queues.staged.0.remove(&id);
         // The writes that wait for the slots go on only after the last piece.
         self.release(id, ALL_HOLDS);
-        let Pieces { growth, writes, .. } = pieces?;
-        self.long_claim = Some(LongClaim { index: self.index, bytes: self.store.logical_bytes() + growth });
+        let Pieces { growth, mut writes, .. } = pieces?;
+        if let Some(first) = writes.front_mut() {
+            *first = first.slice_ref(self.use_sequence_numbers(Writes::new(first)).as_bytes());
+        }
+        let bytes = self.store.logical_bytes() + growth.max(claimed);
+        self.long_claim = Some(LongClaim { index: self.index, bytes });
         let replies = self.execute_pieces(granted, writes, self.room_for_replies(), steps);
         replies
             .map(|replies| self.finish_batch(id, replies))

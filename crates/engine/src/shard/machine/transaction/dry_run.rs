@@ -241,7 +241,7 @@ impl PartitionMachine {
             return None;
         }
         run.make_dry();
-        if body.is_batch() && is_plain_part(args[1]) {
+        if options.has_no_budget || body.is_batch() && is_plain_part(args[1]) {
             run.lift_budget();
         }
         run.batch_guard = body.is_batch().then(|| BatchGuard::new(options.number != 0));

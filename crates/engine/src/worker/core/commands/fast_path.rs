@@ -1,7 +1,7 @@
 //! The fast path for clients of the node's own port.
 //!
 //! A read goes from the client's bytes to the store, and its reply straight into the output. A write goes into the next
-//! log entry. Other commands take the general path, without changing the order.
+//! log entry, unless it changes nothing. Other commands take the general path, without changing the order.
 //!
 //! Arriving bytes are only buffered. The turn then decodes the commands of all clients together, so that their cache
 //! misses overlap even without pipelining, and so that it reads the clock [after they
@@ -11,11 +11,14 @@ use super::clients::{AcceptedCommand, Target};
 use crate::clock::Now;
 use crate::shard::fast_path::FastRead;
 use crate::shard::machine::fetch_records;
+use crate::shard::reads::ExecutedReads;
 use crate::shard::{Group, Origin};
 use crate::worker::core::Core;
-use ringfort_session::{FastCommand, Host as _, OUTPUT_PAUSE_BYTES};
+use ringfort_resp::Command;
+use ringfort_session::{FastCommand, Host as _, OUTPUT_PAUSE_BYTES, Session};
 use ringfort_store::{KeyLocation, Name, PrefetchStage, Store};
 use ringfort_wire::GroupId;
+use ringfort_wire::request::NEEDS_LOG;
 use smallvec::SmallVec;
 use std::ops::Range;
 
@@ -165,7 +168,26 @@ impl Core {
             let FastCommand { spec, slot, .. } = *fast;
             let is_allowed = spec.feature_level <= level && state.session.wants_next();
             let Some(group) = self.cx.groups.get_mut(*id).filter(|_| is_allowed) else { return taken };
-            if spec.is_write {
+            // A read must not overtake any unanswered command of the client on the same slot.
+            let is_free = (!spec.is_write || state.session.tries_fast(fast))
+                && self.cx.executed.has_room()
+                && !state.in_flight.touches(slot, &state.session);
+            if spec.is_write
+                && is_free
+                && answer_unchanged(
+                    &mut state.session,
+                    (fast, args),
+                    waited_us,
+                    &mut self.commands.scratch,
+                    group,
+                    now,
+                    &mut self.cx.executed,
+                )
+            {
+                if !group.must_renew(now) {
+                    continue;
+                }
+            } else if spec.is_write {
                 // A write must not overtake the client's unanswered read of the same slot.
                 if is_full || !group.takes_writes() || state.is_read(slot) {
                     return taken;
@@ -178,8 +200,6 @@ impl Core {
                     group.note_acceptable_write();
                 }
             } else {
-                // A read must not overtake any unanswered command of the client on the same slot.
-                let is_free = self.cx.executed.has_room() && !state.in_flight.touches(slot, &state.session);
                 let Some(location) = location.filter(|_| is_free) else { return taken };
                 let is_answered = state.session.answer_fast(fast, args, waited_us, |args, reply| {
                     let read = FastRead {
@@ -227,6 +247,44 @@ impl Core {
         );
         Some(self.submit(client, accepted, now))
     }
+}
+
+/// Answers a write as a read, if it would change nothing. Returns whether it did. `body` is a reusable buffer.
+#[inline(never)]
+fn answer_unchanged(
+    session: &mut Session,
+    (fast, args): (&FastCommand, &[Range<usize>]),
+    waited_us: u64,
+    body: &mut Vec<u8>,
+    group: &mut Group,
+    now: Now,
+    executed: &mut ExecutedReads,
+) -> bool {
+    let write = session.peek_fast(fast, args);
+    body.clear();
+    write.encode(body);
+    let name =
+        Name { key: write.args.keys(write.spec).next().unwrap_or_default(), database: write.database() };
+    let is_answered =
+        group.store().and_then(|store| store.key_location_in(fast.slot.0, name)).is_some_and(|spot| {
+            let read = FastRead {
+                command: Command::Unchanged,
+                args: [&[][..], body].into_iter(),
+                spot,
+                room: OUTPUT_PAUSE_BYTES,
+            };
+            session.answer_fast(fast, args, waited_us, |_, reply| {
+                let start = reply.len();
+                let is_answered =
+                    group.read_fast_path(read, now, reply, executed) && reply.buffer()[start..] != *NEEDS_LOG;
+                if !is_answered {
+                    reply.truncate(start);
+                }
+                is_answered
+            })
+        });
+    session.count_fast_try(is_answered);
+    is_answered
 }
 
 #[cfg(test)]
