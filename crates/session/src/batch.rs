@@ -380,6 +380,10 @@ impl Session {
     #[inline]
     fn kind_of(&self, command: &ClientCommand<'_>, host: &dyn Host) -> Kind {
         let ClientCommand { ticket, spec, slots, args, .. } = *command;
+        let is_tried = || {
+            args.body_bytes() <= unchanged::BYTES_MAX
+                && self.batch.tries_as_read(spec, args.len(), slots, &self.connection, host)
+        };
         let is_read = match spec.command {
             Command::Get => true,
             Command::Keys | Command::DbSize | Command::RandomKey => return Kind::ReadOfAll,
@@ -395,6 +399,7 @@ impl Session {
             | Command::LockInfo => return Kind::Alone,
             Command::Exec => false,
             name if name.is_script() && slots != Slots::None => false,
+            Command::XReadGroup if is_tried() => false,
             _ if !matches!(spec.scope, Scope::Slot | Scope::Split) || spec.is_blocking => return Kind::Alone,
             _ => !spec.is_write && (slots != Slots::Many || spec.can_split(args.len(), |i| args.get(i))),
         };
@@ -419,11 +424,7 @@ impl Session {
                 Kind::Alone
             }
             Some(Pending::Exec(multi)) => Kind::Exec(multi.steps.len()),
-            None if args.body_bytes() <= unchanged::BYTES_MAX
-                && self.batch.tries_as_read(spec, args.len(), slots, &self.connection, host) =>
-            {
-                Kind::Read
-            }
+            None if is_tried() => Kind::Read,
             _ => Kind::Write,
         }
     }

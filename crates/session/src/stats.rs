@@ -285,8 +285,8 @@ pub struct CommandSnapshot {
 /// The counts at one moment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Snapshot {
-    /// One for each command and subcommand ([`commands::rows`]).
-    pub commands: Vec<CommandSnapshot>,
+    /// By the [row](commands::rows) of each command and subcommand that was called.
+    pub commands: OrderedMap<usize, CommandSnapshot>,
     /// Commands, and parts of commands, that proxies sent to this node. No other counter includes them.
     pub proxy_requests: u64,
     /// Bytes that came from clients.
@@ -304,10 +304,10 @@ pub struct Snapshot {
 impl Snapshot {
     /// Adds the counts of a worker.
     pub fn add(&mut self, stats: &Stats) {
-        self.commands.resize_with(stats.commands.len(), CommandSnapshot::default);
         // Most commands are never called, and INFO would spend its time on their empty buckets.
         let is_used = |from: &CommandCounts| from.calls.get() != 0 || from.rejected.get() != 0;
-        for (to, from) in self.commands.iter_mut().zip(&stats.commands).filter(|(_, from)| is_used(from)) {
+        for (row, from) in stats.commands.iter().enumerate().filter(|(_, from)| is_used(from)) {
+            let to = self.commands.entry(row).or_default();
             to.calls += from.calls.get();
             to.micros += from.micros.get();
             to.charged_us += from.charged_us.get();
@@ -328,7 +328,8 @@ impl Snapshot {
     /// Subtracts an earlier snapshot, leaving what was counted since `base`.
     #[must_use]
     pub fn since(mut self, base: &Self) -> Self {
-        for (now, base) in self.commands.iter_mut().zip(&base.commands) {
+        for (row, base) in &base.commands {
+            let Some(now) = self.commands.get_mut(row) else { continue };
             now.calls = now.calls.saturating_sub(base.calls);
             now.micros = now.micros.saturating_sub(base.micros);
             now.charged_us = now.charged_us.saturating_sub(base.charged_us);
@@ -351,12 +352,14 @@ impl Snapshot {
 
     /// Returns the total number of commands answered.
     pub fn calls(&self) -> u64 {
-        self.commands.iter().map(|command| command.calls).sum()
+        self.commands.values().map(|command| command.calls).sum()
     }
 
     /// The commands that were answered or refused, in the order of the table.
     pub fn used(&self) -> impl Iterator<Item = (&'static CommandSpec, &CommandSnapshot)> {
-        commands::rows().zip(&self.commands).filter(|(_, c)| c.calls + c.rejected > 0)
+        let counted =
+            commands::rows().enumerate().filter_map(|(row, spec)| Some((spec, self.commands.get(&row)?)));
+        counted.filter(|(_, c)| c.calls + c.rejected > 0)
     }
 }
 

@@ -25,6 +25,8 @@ pub(crate) struct FastRead<I> {
     pub spot: KeyLocation,
     /// The largest reply for which there is room.
     pub room: usize,
+    /// Whether a large string is copied into that room. The general path shares it instead, but only with a cluster port.
+    pub(crate) copies_large: bool,
 }
 
 impl Group {
@@ -92,7 +94,7 @@ impl Group {
         reply: &mut ReplyWriter<'_>,
         executed: &mut ExecutedReads,
     ) -> bool {
-        let FastRead { command, mut args, spot: location, room } = read;
+        let FastRead { command, mut args, spot: location, room, copies_large } = read;
         let Machine::Partition(machine) = &self.cx.machine else { return false };
         // The location tells the slot only if it is that of a key.
         let waits = self.cx.slot_waits(|machine| match command.spec().keys.first {
@@ -108,7 +110,8 @@ impl Group {
             && args.len() == 1
             && let Some(key) = args.next()
         {
-            store.get_at(location, key, now_ms, self.cx.limits.large_reply_bytes, reply)
+            let bytes_max = if copies_large { room } else { self.cx.limits.large_reply_bytes };
+            store.get_at(location, key, now_ms, bytes_max, reply)
         } else {
             let context =
                 ReadContext { now_ms, is_use: true, is_replica: false, steps: self.cx.limits.turn_steps };

@@ -16,7 +16,7 @@ const CREDIT_MIN: i8 = 2;
 const CREDIT_MAX: i8 = 16;
 /// What a try in vain takes away. All writes are thus tried while four in five change nothing.
 const MISS_COST: i8 = 4;
-const SCRIPT_MISS_COST: i8 = 64;
+const SCRIPT_MISS_COST: i8 = 127;
 /// Most bytes of a write that is tried, since it may have to travel twice.
 pub(super) const BYTES_MAX: usize = 1024;
 
@@ -35,7 +35,7 @@ impl Credit {
     }
 
     pub(super) fn count_missed_script(&mut self) {
-        // Many scripts answer nil whatever they do, so a miss at the first try costs much more.
+        // Most scripts write. Less than one in a hundred of those is tried, so that their p99 stays the same.
         self.scripts = if self.scripts > CREDIT_MIN { self.scripts - MISS_COST } else { -SCRIPT_MISS_COST };
     }
 
@@ -111,7 +111,7 @@ impl Batch {
             && host.map().is_some_and(|map| !map.empties_lost_partitions())
     }
 
-    /// Raises the credit if a write has a reply that mostly means that nothing has changed.
+    /// Raises the credit if a write has a reply that mostly means that nothing has changed. That of a script tells nothing.
     #[inline]
     pub(crate) fn notice_reply(&mut self, spec: &CommandSpec, reply: &[u8]) {
         let is_empty = match spec.command {
@@ -120,7 +120,7 @@ impl Batch {
         };
         if is_empty && may_be_unchanged(spec.command) {
             self.credit.count_hit();
-        } else if is_empty && spec.command.is_script() {
+        } else if spec.command.is_script() {
             self.credit.scripts = CREDIT_MAX.min(self.credit.scripts + 1);
         }
     }
@@ -129,7 +129,7 @@ impl Batch {
     pub(super) fn ends_try(&mut self, ticket: Ticket, error: Option<&[u8]>) -> bool {
         let index = self.position(ticket).filter(|_| error == NEEDS_LOG.strip_prefix(b"-"));
         let Some(entry) = index.map(|index| &mut self.entries[index]) else { return false };
-        entry.kind = Kind::Write;
+        entry.kind = if entry.spec.is_blocking { Kind::Alone } else { Kind::Write };
         self.credit.count_miss();
         true
     }

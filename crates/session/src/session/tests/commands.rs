@@ -390,7 +390,7 @@ fn commands_are_counted_with_the_time_to_their_answer() {
     session.sent(sent);
     let counted = clients.counted();
     let of = |command: Command| {
-        let c = &counted.commands[command.spec().row()];
+        let c = counted.commands.get(&command.spec().row()).cloned().unwrap_or_default();
         (c.calls, c.micros, c.rejected, c.failed)
     };
     assert_eq!(of(Command::Get), (2, 140, 1, 1));

@@ -207,6 +207,7 @@ impl Core {
                         args: args.rest(),
                         spot: location,
                         room: OUTPUT_PAUSE_BYTES,
+                        copies_large: false,
                     };
                     group.read_fast_path(read, now, reply, &mut self.cx.executed)
                 });
@@ -272,6 +273,7 @@ fn answer_unchanged(
                 args: [&[][..], body].into_iter(),
                 spot,
                 room: OUTPUT_PAUSE_BYTES,
+                copies_large: false,
             };
             session.answer_fast(fast, args, waited_us, |_, reply| {
                 let start = reply.len();

@@ -313,6 +313,7 @@ impl LocalReads {
             args: args.clone(),
             spot: read.location,
             room: OUTPUT_PAUSE_BYTES,
+            copies_large: true,
         };
         if group.raft().is_leader() {
             let is_answered = group.read_fast_path(fast, *now, reply, work);

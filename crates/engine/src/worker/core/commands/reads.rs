@@ -202,7 +202,8 @@ impl Commands {
         if body.wants_version() {
             group.version_at(read.location?, args.first()?, now)?.put(&mut self.scratch);
         }
-        let fast = FastRead { command, args: args.iter().copied(), spot: read.location?, room };
+        let fast =
+            FastRead { command, args: args.iter().copied(), spot: read.location?, room, copies_large: false };
         if !group.read_fast_path(
             fast,
             now,

@@ -24,7 +24,7 @@ impl Client {
     fn charged_us(&self) -> u64 {
         let mut counts = crate::stats::Snapshot::default();
         counts.add(self.session.connection.clients.stats());
-        counts.commands.iter().map(|command| command.charged_us).sum()
+        counts.commands.values().map(|command| command.charged_us).sum()
     }
 }
 

@@ -35,6 +35,14 @@ fn a_write_goes_as_a_read_until_it_needs_the_log() {
 }
 
 #[test]
+fn a_read_of_a_group_is_tried_under_the_name_of_its_stream() {
+    let (client, read) = (&mut polling(), "XREADGROUP GROUP g c STREAMS a >");
+    assert_eq!([client.send(read), client.answer_last("*-1\r\n"), client.output()], ["exists a", "", "*-1"]);
+    assert_eq!(client.send(read), "exists a");
+    assert!(client.answer_last(needs_log()).starts_with("xreadgroup"));
+}
+
+#[test]
 fn reads_behind_a_write_that_needs_the_log_are_sent_again() {
     let client = &mut polling();
     assert_eq!(client.send("DEL a;GET b"), "exists a; get b");
