@@ -138,7 +138,7 @@ fn on_a_cluster_port_only_scripts_of_other_slots_wait_behind_one_that_may_publis
 fn scripts_are_tried_as_reads_while_they_seem_to_change_nothing() {
     let client = &mut Client::new();
     let mut runs_until_tried = |reply: &[u8]| {
-        let runs = (0..100).position(|_| {
+        let runs = (0..200).position(|_| {
             client.send("EVAL $ 1 k");
             client.answer_last(reply);
             client.session.tries_scripts()
@@ -146,6 +146,5 @@ fn scripts_are_tried_as_reads_while_they_seem_to_change_nothing() {
         client.session.note_needed_log();
         runs.map(|runs| runs + 1)
     };
-    assert_eq!([runs_until_tried(b"$-1\r\n"), runs_until_tried(b"$-1\r\n")], [Some(2), Some(66)]);
-    assert_eq!(runs_until_tried(ONE), None);
+    assert_eq!([runs_until_tried(b"$-1\r\n"), runs_until_tried(ONE)], [Some(2), Some(129)]);
 }

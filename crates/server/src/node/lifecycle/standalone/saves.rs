@@ -37,7 +37,8 @@ impl OwnServer {
     fn check_memory(&self) -> anyhow::Result<()> {
         let sizes: Vec<u64> = self.shared.statuses().iter().map(|group| group.bytes).collect();
         let free = process::machine_memory().unwrap_or(u64::MAX).saturating_sub(process::anonymous_bytes());
-        check_fit(&sizes, self.shared.has_disk, free)
+        let is_only = self.shared.map().is_some_and(|map| map.partitions.get() == 1);
+        check_fit(&sizes, is_only, self.shared.has_disk, free)
     }
 
     /// Opens a connection like one to the cluster port, with all rights.
@@ -104,11 +105,15 @@ pub(super) async fn save_when_due(saves: Arc<Saves>, clients: Arc<Clients>) {
     }
 }
 
-/// Fails unless a save of partitions of these sizes fits into `free` bytes. It rebuilds one partition at a time, and
-/// without a disk also keeps the snapshots of all in memory.
-fn check_fit(sizes: &[u64], has_disk: bool, free: u64) -> anyhow::Result<()> {
+/// About the size of the pieces in which an only partition is rebuilt, with those that are on their way.
+const PIECE_BYTES: u64 = 4 << 20;
+
+/// Fails unless a save of partitions of these sizes fits into `free` bytes. It rebuilds one partition at a time, or an
+/// only one in pieces. Without a disk it also keeps the snapshots of all in memory.
+fn check_fit(sizes: &[u64], is_only: bool, has_disk: bool, free: u64) -> anyhow::Result<()> {
     let snapshot_bytes: u64 = if has_disk { 0 } else { sizes.iter().sum() };
-    let need = snapshot_bytes + sizes.iter().max().unwrap_or(&0) * 3 / 2;
+    let largest = sizes.iter().copied().max().unwrap_or(0);
+    let need = snapshot_bytes + if is_only { largest.min(PIECE_BYTES) } else { largest } * 3 / 2;
     anyhow::ensure!(
         need <= free,
         "that needs {} MiB of memory, and only {} MiB are left",
@@ -125,9 +130,9 @@ mod tests {
     #[test]
     fn a_save_needs_room_for_the_largest_partition_and_without_a_disk_for_all() {
         let sizes = [10 << 20, 40 << 20];
-        for (has_disk, need_mib) in [(true, 60_u64), (false, 110)] {
-            check_fit(&sizes, has_disk, need_mib << 20).unwrap();
-            let error = check_fit(&sizes, has_disk, (need_mib << 20) - 1).unwrap_err();
+        for (is_only, has_disk, need_mib) in [(false, true, 60_u64), (false, false, 110), (true, true, 6), (true, false, 56)] {
+            check_fit(&sizes, is_only, has_disk, need_mib << 20).unwrap();
+            let error = check_fit(&sizes, is_only, has_disk, (need_mib << 20) - 1).unwrap_err();
             assert!(error.to_string().contains(&format!("needs {need_mib} MiB")), "{error}");
         }
     }
