@@ -18,7 +18,7 @@
 //! | `Renew` | a write without a session | attempts (16 each) |
 //! | `Announce` | a read | see `long_holds.rs` |
 //! | `Share` | a `Hold` | those of `Hold`, with 4 added to "may wait", and a seed (8) and commands in place of the slots |
-//! | `Stage` | a `Hold` | those of `Hold`, with 8 in place of "may wait", and a position (4) and writes in place of the slots |
+//! | `Stage` | a `Hold`, but without a session once its attempt has holds | those of `Hold`, with 8 in place of "may wait", and a position (4) and writes in place of the slots |
 //! | `Order` | a write without a session | attempt (16), index (8), moment (8), [`Decision`] |
 //! | `RunShared` | a write without a session | [batches](OrderedBatch) (24 each) |
 

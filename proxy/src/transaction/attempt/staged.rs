@@ -9,7 +9,7 @@
 use super::{Attempt, End, MALFORMED, Phase, State, writes_too_large};
 use crate::route::{self, Route};
 use crate::transaction::plan::Plan;
-use crate::transaction::{Environment, Output};
+use crate::transaction::{Environment, Output, StepOrigin};
 use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::{Command, error_reply, level, reply};
 use ringfort_session::{ClientCommand, PIECE_ELEMENTS_MAX, Pieces};
@@ -120,7 +120,9 @@ impl Attempt {
             // No fence is needed: once the attempt is aborted, its `Commit` finds no hold.
             let (growth, position, writes) = (bytes as u64, part.pieces, Writes::new(&left[..bytes]));
             let step = Step::Stage { id, home, known_fence: u64::MAX, growth, position, writes };
-            out.send(id.number(), part.partition, &step);
+            // The lane may be full of writes that wait for this attempt's holds, so the step must overtake them as a `Run` does.
+            let origin = StepOrigin { attempt: id.number(), partition: part.partition, step: Command::Run };
+            out.requests.push((origin, step.encode()));
             (part.state, part.pieces, part.staged_bytes) =
                 (State::Asked, position + 1, part.staged_bytes + bytes);
             room = room.saturating_sub(bytes);

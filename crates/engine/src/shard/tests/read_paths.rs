@@ -115,7 +115,13 @@ fn no_path_reads_a_sealed_state() {
     assert!(trio.groups[0].read_index(trio.now).is_none());
 
     let (spot, mut out) = (trio.groups[1].store().unwrap().key_location("b").unwrap(), Vec::new());
-    let read = FastRead { command: Command::Get, args: [&b"b"[..]].into_iter(), spot, room: usize::MAX, copies_large: false };
+    let read = FastRead {
+        command: Command::Get,
+        args: [&b"b"[..]].into_iter(),
+        spot,
+        room: usize::MAX,
+        copies_large: false,
+    };
     let reply = &mut ReplyWriter::new(&mut out, Protocol::Resp2);
     assert!(!trio.groups[1].read_as_follower(read, &earlier, reply, &mut trio.executed[1]));
 }

@@ -80,7 +80,13 @@ impl Trio {
     pub(super) fn reads_at_once(&mut self, key: &[u8]) -> [bool; 2] {
         let (group, mut out) = (&mut self.groups[0], Vec::new());
         let spot = group.store().unwrap().key_location(key).unwrap();
-        let read = FastRead { command: Command::Get, args: [key].into_iter(), spot, room: usize::MAX, copies_large: false };
+        let read = FastRead {
+            command: Command::Get,
+            args: [key].into_iter(),
+            spot,
+            room: usize::MAX,
+            copies_large: false,
+        };
         let reply = &mut ReplyWriter::new(&mut out, Protocol::Resp2);
         [
             group.read_fast_path(read, self.now, reply, &mut self.executed[0]),

@@ -104,6 +104,9 @@ impl PartitionMachine {
         let lent = 2 * self.store.limit().command_bytes as usize * slots / usize::from(SLOTS);
         if known_fence < self.decisions.fence() {
             StepAnswer::Fenced(self.decisions.fence()).encode(reply);
+        // A step without a session may arrive twice.
+        } else if (position as usize) < earlier {
+            StepAnswer::Done.encode(reply);
         // A proxy may learn of a new level before this partition, whose snapshots cannot store pieces until then.
         } else if earlier != position as usize || !self.rules.shares_holds() {
             StepAnswer::Lost.encode(reply);

@@ -130,7 +130,9 @@ mod tests {
     #[test]
     fn a_save_needs_room_for_the_largest_partition_and_without_a_disk_for_all() {
         let sizes = [10 << 20, 40 << 20];
-        for (is_only, has_disk, need_mib) in [(false, true, 60_u64), (false, false, 110), (true, true, 6), (true, false, 56)] {
+        for (is_only, has_disk, need_mib) in
+            [(false, true, 60_u64), (false, false, 110), (true, true, 6), (true, false, 56)]
+        {
             check_fit(&sizes, is_only, has_disk, need_mib << 20).unwrap();
             let error = check_fit(&sizes, is_only, has_disk, (need_mib << 20) - 1).unwrap_err();
             assert!(error.to_string().contains(&format!("needs {need_mib} MiB")), "{error}");
