@@ -45,8 +45,8 @@ const BACKLOG_BYTES_MIN: u64 = 1 << 20;
 /// new copy. At a database, value or command that the target lacks, the feed stops and names the key and the cure. Locks,
 /// messages, cached scripts, users and settings are not sent.
 ///
-/// A reader logs in as a user of the cluster, who needs +psync or +sync, and %R~*. A copy needs up to twice the memory of
-/// the largest partition, and its size in DIR.
+/// A reader logs in as a user of the cluster, who needs +psync or +sync, and %R~*. A copy needs its size in DIR, and with
+/// several partitions up to twice the memory of the largest.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:

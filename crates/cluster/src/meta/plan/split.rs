@@ -24,7 +24,7 @@ const TAG_BYTES_MIN: u64 = 1 << 20;
 
 const LEAVING_ONE: &str = "the one partition splits for good: a pipeline, command or script whose keys then lie in several \
     partitions takes two or three commits in place of one, which about halves the rate of pipelined writes on these nodes; \
-    and RENAME, SUNIONSTORE and their kind then copy at most 32 MiB between keys without a common hash tag";
+    and RENAME, SUNIONSTORE and their kind then copy keys without a common hash tag, up to 256 MiB";
 
 /// What a node can give to a split.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -18,7 +18,11 @@ fn stage(id: u64, position: u32, text: &str) -> Vec<u8> {
 fn pieces_stop_nobody_and_run_once_as_one_step() {
     let mut partition = Partition::in_slices(1);
     assert_eq!(partition.send(&stage(1, 0, "RPUSH f a b")), "Done");
-    assert_eq!(partition.send(&stage(1, 1, "RPUSH f c")), "Done");
+    assert_eq!(
+        [(); 2].map(|()| partition.send(&stage(1, 1, "RPUSH f c"))),
+        ["Done"; 2],
+        "a step may arrive twice"
+    );
     assert_eq!(partition.leader.queues().growth(), 200);
     assert_eq!(partition.write("RPUSH f first"), ":1");
 
