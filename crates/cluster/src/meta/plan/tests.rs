@@ -439,7 +439,7 @@ fn time_is_that_of_the_node_with_most_to_do() {
     let plan = plan_change(&map, &three, map.leader_preference(), &observe(&map, 1, 64 << 20)).unwrap();
     let most = plan.nodes.iter().map(|node| node.receives + node.sends).max().unwrap();
     assert_eq!(plan.nodes.iter().map(|node| node.sends).sum::<usize>(), plan.replicas_moved);
-    assert!((38..=50).contains(&most), "{:?}", plan.nodes);
+    assert_eq!((plan.replicas_moved, most), (76, 45), "{:?}", plan.nodes);
     let leave = plan.nodes.iter().filter(|node| node.change == NodeChange::Removed);
     assert!(leave.clone().count() == 2 && leave.clone().all(|node| node.sends > 10), "{:?}", plan.nodes);
 }
