@@ -77,6 +77,8 @@ impl DiskHealth {
         let limit = || crate::failpoint::limit("slow_sync_ticks", SLOW_TICKS);
         let cool = |left: u64, wait: Option<Wait>| match wait {
             Some(wait) if wait.ticks > limit() => COOLDOWN_TICKS,
+            // Disks that are all near the limit would otherwise recover one by one, and each time the leaders would move.
+            Some(wait) if left > 0 && wait.ticks > limit() / 2 => COOLDOWN_TICKS,
             _ => left.saturating_sub(ticks),
         };
         self.slow_append_ticks = cool(self.slow_append_ticks, self.append);
@@ -179,6 +181,19 @@ mod tests {
         assert!(is_slow_after(&mut disk, COOLDOWN_TICKS - 1, true));
         disk.sync_started();
         assert!(!is_slow_after(&mut disk, 1, true));
+    }
+
+    #[test]
+    fn a_slow_disk_stays_slow_while_its_syncs_are_near_the_limit() {
+        let mut disk = DiskHealth::default();
+        let mut is_slow_with_syncs_of = |ticks| {
+            for _ in 0..2 * COOLDOWN_TICKS / ticks {
+                disk.sync_started();
+                disk.tick(ticks, 0, true);
+            }
+            disk.is_slow()
+        };
+        assert_eq!([40, 60, 40, 20].map(&mut is_slow_with_syncs_of), [false, true, true, false]);
     }
 
     #[test]
