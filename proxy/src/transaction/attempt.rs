@@ -340,6 +340,11 @@ impl Attempt {
         (now_us.saturating_sub(self.round_us), self.unanswered > 1 && self.answered_us == self.round_us)
     }
 
+    /// How long the latest answer of the present round has taken; 0 before the first.
+    pub(super) fn answer_us(&self) -> u64 {
+        self.answered_us.saturating_sub(self.round_us)
+    }
+
     /// The slots for which the execution waits.
     pub(super) fn awaited_further_slots(&self) -> impl Iterator<Item = Slot> {
         self.further_slots.iter().copied().take_while(|_| self.phase == Phase::HoldingFurther)
@@ -628,10 +633,7 @@ impl Attempt {
                 }
             }
             self.hold(first, true, plan, out);
-        } else if self.busy_rounds >= BUSY_ROUNDS_MAX
-            || plan.out_of_order_attempts != 0
-            || first + 1 == self.parts.len()
-        {
+        } else if self.busy_rounds >= BUSY_ROUNDS_MAX || plan.holds_in_turn || first + 1 == self.parts.len() {
             self.hold(first, true, plan, out);
         } else {
             (first..self.parts.len()).for_each(|i| self.hold(i, false, plan, out));

@@ -53,9 +53,10 @@ pub(super) struct Plan {
     pub(super) parts: Vec<Part>,
     /// Where the reply of each command comes from.
     sources: Vec<Source>,
-    /// How many attempts were given up because they kept a hold above an unanswered one. After the first, attempts take their
-    /// planned holds one by one.
+    /// How many attempts were given up because they kept a hold above an unanswered one.
     pub(super) out_of_order_attempts: u8,
+    /// Whether attempts therefore take their planned holds one by one.
+    pub(super) holds_in_turn: bool,
     /// How many attempts were given up because a key that they had found alive was due by a later grant.
     pub(super) expired_attempts: u8,
     /// The client's command.
@@ -126,6 +127,7 @@ impl Plan {
             parts: Vec::new(),
             sources: Vec::new(),
             out_of_order_attempts: 0,
+            holds_in_turn: false,
             expired_attempts: 0,
             command: Arc::clone(&owned),
             is_plain,

@@ -14,6 +14,8 @@ pub(super) const UNREACHABLE_US: u64 = 50_000;
 /// can wait in its lane, behind writes that wait for other attempts. Those attempts may in turn wait for the higher hold.
 pub(super) const OUT_OF_ORDER_US: u64 = 100_000;
 const OUT_OF_ORDER_DOUBLINGS_MAX: u8 = 4;
+/// Holds that would take longer than this one by one are asked for together again, until the doublings are used up, in µs.
+const IN_TURN_US_MAX: u64 = 1_000_000;
 /// Interval of an attempt's signs of life, in µs. A partition that does not answer one in this time is not serving.
 pub(super) const KEEP_ALIVE_US: u64 = 250_000;
 /// Interval at which holds are renewed, in µs. They are stuck after 3 s, so a slow partition may delay several renewals.
@@ -102,6 +104,10 @@ impl Coordinator {
                 true => self.patience.for_commits(limit_us),
                 false => self.patience.for_holds(limit_us),
             };
+            // The holds that were answered could not wait, so a slow answer shows a slow commit. A lane may need two more:
+            // one for its session, and one for a copy.
+            let is_slow = attempt.answer_us() > OUT_OF_ORDER_US;
+            let limit_us = if is_slow { limit_us.max(3 * attempt.answer_us()) } else { limit_us };
             let is_out_of_order = attempt
                 .holds_out_of_order_since_us()
                 .is_some_and(|us| us + limit_us <= self.environment.now_us);
@@ -116,7 +122,10 @@ impl Coordinator {
                 entry.0.deadlines.note_stall();
             }
             if is_out_of_order && let Some(entry) = self.attempts.get_mut(&number) {
-                entry.0.plan.out_of_order_attempts = entry.0.plan.out_of_order_attempts.saturating_add(1);
+                let (Transaction { plan, .. }, attempt) = &mut **entry;
+                plan.holds_in_turn |= attempt.answer_us() * plan.parts.len() as u64 <= IN_TURN_US_MAX
+                    || plan.out_of_order_attempts >= OUT_OF_ORDER_DOUBLINGS_MAX;
+                plan.out_of_order_attempts = plan.out_of_order_attempts.saturating_add(1);
             }
             suspect.into_iter().for_each(|p| self.partitions[usize::from(p.0)].is_suspect = true);
             self.end(number, End::Again);

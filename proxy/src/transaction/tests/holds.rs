@@ -122,6 +122,19 @@ fn no_hold_is_kept_above_one_that_is_stuck_in_its_lane() {
 }
 
 #[test]
+fn slow_commits_do_not_make_a_transaction_take_its_holds_one_by_one() {
+    let mut bench = Bench::new();
+    bench.begin(PAIR);
+    bench.are_lanes_backed_up = true;
+    bench.now_us += 600_000;
+    bench.answer(Hold, 2, GRANTED);
+    assert_eq!(bench.wait(1_000_000), "KeepAlive 1, KeepAlive 2, Renew 1, Renew 2");
+    [1, 2].into_iter().for_each(|p| _ = bench.answer(Command::KeepAlive, p, StepAnswer::Done));
+    let output = bench.wait(800_000);
+    assert!(output.starts_with("Release 1, Release 2, Hold 1 #1, Hold 2 #1"), "{output}");
+}
+
+#[test]
 fn workers_with_different_seeds_use_different_ids() {
     let ids = [1, 2].map(|seed| {
         let mut bench = Bench {
