@@ -7,8 +7,8 @@ use crate::support::machine::alone;
 use crate::{commands, connections};
 
 #[test]
-fn a_large_value_is_renamed_and_a_larger_one_is_refused() {
-    alone(commands::any_keys::a_large_value_is_renamed_and_a_larger_one_is_refused);
+fn large_values_are_renamed() {
+    alone(commands::any_keys::large_values_are_renamed);
 }
 
 #[test]

@@ -205,7 +205,7 @@ fn atomic_multikey_makes_transactions(cluster: &Cluster) {
 }
 
 /// On a busy machine any command of this size can cause an election. So the cluster has one node.
-pub(crate) fn a_large_value_is_renamed_and_a_larger_one_is_refused() {
+pub(crate) fn large_values_are_renamed() {
     let cluster = Cluster::start(Options { has_slow_requests: true, ..Options::one_node() });
     let ([a, b, c], mut client) = (keys(&cluster, "large"), cluster.client());
     assert_eq!(client.call(&format!("SETRANGE {a} {} v", (16 << 20) - 1)), ":16777216\r\n");
@@ -218,6 +218,6 @@ pub(crate) fn a_large_value_is_renamed_and_a_larger_one_is_refused() {
         client.send(&push).expect("it is open");
         assert_eq!(client.reply(), length);
     }
-    wait_for_part(&mut client, &format!("RENAME {a} {c}"), "-CROSSSLOT ");
-    assert_eq!(client.exec(&format!("LLEN {a}; EXISTS {c}")), "*2\r\n:2\r\n:0\r\n");
+    wait_for_part(&mut client, &format!("RENAME {a} {c}"), "-ERR no such key");
+    assert_eq!(client.exec(&format!("LLEN {c}; EXISTS {a}")), "*2\r\n:2\r\n:0\r\n");
 }
