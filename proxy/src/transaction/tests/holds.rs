@@ -129,7 +129,7 @@ fn slow_commits_do_not_make_a_transaction_take_its_holds_one_by_one() {
     bench.now_us += 600_000;
     bench.answer(Hold, 2, GRANTED);
     assert_eq!(bench.wait(1_000_000), "KeepAlive 1, KeepAlive 2");
-    [1, 2].into_iter().for_each(|p| _ = bench.answer(Command::KeepAlive, p, StepAnswer::Done));
+    [1, 2].into_iter().for_each(|p| _ = bench.answer(Command::KeepAlive, p, Done));
     let output = bench.wait(800_000);
     assert!(output.starts_with("Release 1, Release 2, Hold 1 #1, Hold 2 #1"), "{output}");
 }
