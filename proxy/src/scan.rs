@@ -162,10 +162,10 @@ impl Scan {
     /// Joins the batches in the order of the partitions, up to the first that has not reached its partition's end.
     fn take_batches(&mut self, parts: Vec<Part>) -> ScanStep {
         for Part { partition, size, reply } in parts {
-            let Some((next, keys)) = parse_batch(&reply) else { return self.fail(&reply) };
-            keys.iter().for_each(|key| self.keys.extend_from_slice(key));
-            self.key_count += keys.len();
-            self.left = self.left.saturating_sub(size.max(keys.len() as u64));
+            let Some((next, count, keys)) = parse_batch(&reply) else { return self.fail(&reply) };
+            self.keys.extend_from_slice(keys);
+            self.key_count += count;
+            self.left = self.left.saturating_sub(size.max(count as u64));
             // The later batches are dropped here, because the next call returns their keys.
             if next != self.end_of(partition) {
                 self.cursor = next;
@@ -270,11 +270,12 @@ impl Scan {
     }
 }
 
-/// Splits a partition's reply to SCAN into its cursor and its encoded keys. Returns `None` for any other reply.
-fn parse_batch(batch: &[u8]) -> Option<(u64, Vec<&[u8]>)> {
+/// Splits a partition's reply to SCAN into its cursor, the number of its keys, and those keys as they are encoded. Returns `None`
+/// for any other reply.
+fn parse_batch(batch: &[u8]) -> Option<(u64, usize, &[u8])> {
     let [cursor, keys] = reply::array_elements(batch)?[..] else { return None };
-    let (cursor, _) = reply::parse(cursor).ok()??;
-    Some((parse_i64(cursor.as_bytes()?)?.try_into().ok()?, reply::array_elements(keys)?))
+    let (reply::Item::Array(count), start) = reply::item(keys, 0).ok()?? else { return None };
+    Some((parse_i64(reply::bulk_content(cursor)?)?.try_into().ok()?, count, &keys[start..]))
 }
 
 #[cfg(test)]

@@ -30,6 +30,8 @@ const KEYS_AT_ONCE: usize = 128;
 /// Steps of matching after which KEYS ends a batch early, so that it can pause.
 const PIECE_STEPS_MAX: usize = 1 << 14;
 
+/// Steps of work to look into a slot.
+const SLOT_STEPS: usize = 1;
 /// Steps of work to fetch, hash and sort a short key.
 const KEY_STEPS: usize = 4;
 
@@ -96,7 +98,12 @@ fn batch<'a>(
         if left == 0 || *steps > steps_max {
             return Ok((Cursor::slot_start(slot), keys));
         }
-        let wanted = left.max(store.slot_len_in(reader.database, slot).div_ceil(calls_max));
+        let len = store.slot_len_in(reader.database, slot);
+        if len == 0 {
+            (*steps, start) = (*steps + SLOT_STEPS, 0);
+            continue;
+        }
+        let wanted = left.max(len.div_ceil(calls_max));
         let found = first_of_slot_in(format, reader, slot, start, wanted);
         *steps += fetch_steps(reader, slot, &found);
         let mut end = None;
@@ -161,15 +168,17 @@ fn first_of_slot_in<'a>(
 pub(super) fn fetch_steps(reader: &Reader<'_>, slot: u16, found: &[(u64, Record<'_>)]) -> usize {
     let others = reader.store().slot_len_in(reader.database, slot) - found.len();
     let key_bytes: usize = found.iter().map(|(_, record)| record.key().len()).sum();
-    1 + found.len() * KEY_STEPS + key_bytes / BYTES_PER_STEP + (others * KEY_STEPS).min(SEGMENT_STEPS)
+    SLOT_STEPS
+        + found.len() * KEY_STEPS
+        + key_bytes / BYTES_PER_STEP
+        + (others * KEY_STEPS).min(SEGMENT_STEPS)
 }
 
 /// Appends to `found` the records from position `start` on, ordered by position and key.
 fn add_sorted<'a>(records: impl Iterator<Item = Record<'a>>, start: u64, found: &mut Vec<(u64, Record<'a>)>) {
-    let mut added: Vec<_> = records.map(|record| (position(record), record)).collect();
-    added.retain(|(position, _)| start <= *position);
-    added.sort_unstable_by_key(|(position, record)| (*position, record.key()));
-    found.append(&mut added);
+    let first = found.len();
+    found.extend(records.map(|record| (position(record), record)).filter(|(position, _)| start <= *position));
+    found[first..].sort_unstable_by_key(|(position, record)| (*position, record.key()));
 }
 
 fn position(record: Record<'_>) -> u64 {
