@@ -209,8 +209,9 @@ pub(crate) fn list_settings(
     present: Option<&SettingValues>,
     progress: &Progress,
 ) {
-    // The table of settings has no limit, but a cluster forms with that of its config file.
-    let defaults = SettingValues::from([(MAXMEMORY.to_owned(), AUTO.to_owned())]);
+    // The table of settings has no limit and no protection, but a cluster has those of its config file.
+    let defaults = [(MAXMEMORY, AUTO), (PROTECTED_MODE, "yes")];
+    let defaults = SettingValues::from(defaults.map(|(name, value)| (name.to_owned(), value.to_owned())));
     let (changes, refusals) = compare(wanted, present.unwrap_or(&defaults));
     refusals.iter().for_each(|refusal| progress.warn(refusal));
     // Without a limit the nodes could run out of memory, so that is never advised.
