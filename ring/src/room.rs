@@ -24,18 +24,18 @@ pub struct Capacity {
     pub limiting_zone: Option<String>,
 }
 
-/// What the nodes with a weight can hold together, and still can without the largest of them if they outnumber the replicas.
+/// What the nodes with a weight can hold together. With `has_spare`, they still can without the largest, if they outnumber the replicas.
 /// That is never less than the largest nodes hold without a spare one, so a small node that joins takes nothing away.
 ///
 /// `None` if the room of one of them is unknown.
-pub fn capacity(nodes: &[NodeSpec], rooms: &Rooms, replicas: u16) -> Option<Capacity> {
+pub fn capacity(nodes: &[NodeSpec], rooms: &Rooms, replicas: u16, has_spare: bool) -> Option<Capacity> {
     let holders = nodes.iter().filter(|node| node.weight > 0);
     let mut holders: Vec<(u64, &str)> =
         holders.map(|node| Some((*rooms.get(&node.id)?, node.zone.as_str()))).collect::<Option<_>>()?;
     holders.sort_unstable();
     let replicas = usize::from(replicas).min(holders.len());
     // Healing ignores the zones if it must, so they do not limit what is left after a loss.
-    let left = &holders[..replicas.max(holders.len().checked_sub(1)?)];
+    let left = &holders[..replicas.max(holders.len().checked_sub(has_spare.into())?)];
     let after_loss = most_bytes(left, replicas, replicas).max(holders.get(holders.len() - replicas)?.0);
     let replicas_max = zone_replicas_max(nodes, replicas);
     let zoned = replicas_max.map_or(after_loss, |replicas_max| most_bytes(&holders, replicas, replicas_max));

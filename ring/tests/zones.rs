@@ -88,10 +88,10 @@ fn the_capacity_is_what_is_left_without_the_largest_node_and_what_the_smallest_z
     ] {
         let nodes = in_zones(zones);
         let rooms: Rooms = nodes.iter().map(|node| node.id.clone()).zip(rooms.iter().copied()).collect();
-        let found = capacity(&nodes, &rooms, 3).expect("all rooms are known");
+        let found = capacity(&nodes, &rooms, 3, true).expect("all rooms are known");
         assert_eq!((found.bytes, found.limiting_zone.as_deref()), (bytes, limiting_zone), "{rooms:?}");
     }
-    assert_eq!(capacity(&in_zones(&[0; 3]), &Rooms::new(), 3), None);
+    assert_eq!(capacity(&in_zones(&[0; 3]), &Rooms::new(), 3, true), None);
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod steps;
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
+use ringfort_client::terminal::escape;
 use ringfort_cluster::config::{Config, closing_change};
 use ringfort_cluster::meta::plan::split::listed;
 use ringfort_engine::clock::{Clock as _, SystemClock};
@@ -67,6 +68,9 @@ pub(super) struct Args {
     proposal: Proposal,
     #[command(flatten)]
     consent: Consent,
+    /// Carry out only the plan to which `ringfort plan` gave this id, and refuse if the cluster or the file has changed since
+    #[arg(long, value_name = "ID")]
+    plan: Option<String>,
     /// Return once the cluster has accepted the change, without waiting for the moves
     #[arg(long)]
     no_wait: bool,
@@ -99,7 +103,7 @@ pub(super) struct AbortArgs {
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let mut attempt = 1;
-    let mut confirmed = None;
+    let (mut confirmed, mut reviewed) = (None, args.plan.as_deref());
     let (planned, epoch) = loop {
         let planned = Planned::of(&args.proposal)?;
         anyhow::ensure!(
@@ -107,6 +111,15 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
             "{}; if you mean the new cluster, give --at one of its nodes",
             super::plan::MAY_BE_TWIN
         );
+        if let Some(id) = reviewed.filter(|id| !id.trim().eq_ignore_ascii_case(&planned.id())) {
+            anyhow::bail!(
+                "the plan is now {}, not {}: the cluster or the file has changed. Review it again with `ringfort plan`",
+                planned.id(),
+                escape(id)
+            );
+        }
+        // The reviewed plan has said that its moves are planned again after the split.
+        reviewed = reviewed.filter(|_| !planned.plan.is_provisional);
         // A retry makes a new plan but does not print it again.
         if attempt == 1 {
             planned.show(Style::of_stdout(args.color));
@@ -139,11 +152,23 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         return Ok(());
     }
     settings::wait_until_spread(&args.proposal.target(), &planned.settings.changes);
-    wait(&planned.config, &args.proposal.target(), epoch, attempt > 1 || !planned.plan.is_empty())?;
-    if planned.changes_leaders() {
-        wait_for_leaders(&planned.config, &args.proposal.target(), epoch)?;
+    let (config, target) = (&planned.config, &args.proposal.target());
+    let started_us = SystemClock.now().boot_us;
+    let ended = wait(config, target, epoch, attempt > 1 || !planned.plan.is_empty())?;
+    let moves_leaders = planned.changes_leaders() || planned.plan.leader_changes > 0;
+    let leaders = moves_leaders.then(|| wait_for_leaders(config, target, epoch)).transpose()?;
+    ended.iter().for_each(|map| report_done(map, started_us));
+    match leaders {
+        Some(Err(absent)) => _ = out(&format!("other nodes lead until {absent} can: see `ringfort status`")),
+        Some(Ok(sentence)) if planned.changes_leaders() => _ = out(&sentence),
+        _ => {}
     }
     Ok(())
+}
+
+fn report_done(map: &ClusterMap, started_us: u64) {
+    let seconds = SystemClock.now().boot_us.saturating_sub(started_us) as f64 / 1e6;
+    out(&format!("done in {seconds:.1} s: cluster {} at epoch {}", map.name, map.epoch));
 }
 
 pub(super) fn abort(args: AbortArgs) -> anyhow::Result<()> {
@@ -163,7 +188,9 @@ pub(super) fn abort(args: AbortArgs) -> anyhow::Result<()> {
     if args.no_wait {
         return Ok(());
     }
-    wait(&config, &target, map.planned_epoch, true)
+    let started_us = SystemClock.now().boot_us;
+    wait(&config, &target, map.planned_epoch, true)?.iter().for_each(|map| report_done(map, started_us));
+    Ok(())
 }
 
 /// Announces the parts of a plan that need consent: a split that the file names, and deletions.
@@ -268,8 +295,8 @@ pub(super) fn propose(planned: &Planned, report: fn(&str)) -> Result<u64, Propos
 }
 
 /// Shows the progress of the change that was planned at `epoch` until it is done. `is_new` is true if this process
-/// submitted the change.
-fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::Result<()> {
+/// submitted the change. Returns the last map, unless there was no change to wait for.
+fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::Result<Option<ClusterMap>> {
     let is_terminal = std::io::stdout().is_terminal();
     let started_us = SystemClock.now().boot_us;
     let (mut poller, mut last) = (Poller::default(), String::new());
@@ -294,10 +321,7 @@ fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::R
             if is_terminal && !last.is_empty() {
                 out_in_place("");
             }
-            if is_new || !last.is_empty() {
-                out(&format!("done in {seconds:.1} s: cluster {} at epoch {}", map.name, map.epoch));
-            }
-            break;
+            return Ok((is_new || !last.is_empty()).then_some(map));
         }
         anyhow::ensure!(
             map.planned_epoch <= epoch,
@@ -319,12 +343,12 @@ fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::R
         name_wait("the change to go on; `ringfort status` shows what holds it up");
         pause(&map, if is_terminal { MAP_POLLS.0 } else { MAP_POLLS.1 });
     }
-    Ok(())
+    Ok(None)
 }
 
-/// Waits for the transfers that follow the change of `leaders` at `epoch`. The key is a preference, so a node that cannot
-/// lead now is named, and is no error.
-fn wait_for_leaders(config: &Config, target: &Target, epoch: u64) -> anyhow::Result<()> {
+/// Waits for the transfers that follow the change at `epoch`. Returns a sentence on where the leaders are, or else the nodes
+/// that cannot lead now. That is no error, because leaders are only a preference.
+fn wait_for_leaders(config: &Config, target: &Target, epoch: u64) -> anyhow::Result<Result<String, String>> {
     let (mut poller, mut fewest, mut progress_us) = (Poller::default(), usize::MAX, 0);
     loop {
         let Some((map, status)) = poller.record(fetch_cluster(config, target))? else { continue };
@@ -335,14 +359,16 @@ fn wait_for_leaders(config: &Config, target: &Target, epoch: u64) -> anyhow::Res
             .collect();
         let now_us = SystemClock.now().boot_us;
         if awaited.is_empty() && map.planned_epoch >= epoch {
-            out(status.leadership.sentences.first().map_or("the leaders are spread", String::as_str));
-            return Ok(());
-        } else if awaited.len() < fewest {
+            let sentence =
+                status.leadership.sentences.first().map_or("the leaders are spread", String::as_str);
+            return Ok(Ok(sentence.to_owned()));
+        }
+        let is_down =
+            |id: &&str| status.nodes.iter().any(|node| node.id.0 == *id && node.state == NodeState::Down);
+        if awaited.len() < fewest {
             (fewest, progress_us) = (awaited.len(), now_us);
-        } else if now_us > progress_us + TRANSFER_WAIT_US {
-            let nodes = sort::distinct(awaited).join(", ");
-            out(&format!("other nodes lead until {nodes} can: see `ringfort status`"));
-            return Ok(());
+        } else if now_us > progress_us + TRANSFER_WAIT_US || fewest > 0 && awaited.iter().all(is_down) {
+            return Ok(Err(sort::distinct(awaited).join(", ")));
         }
         name_wait("the leaders to move");
         Poller::pause();

@@ -14,6 +14,7 @@ mod man;
 mod node;
 mod plan;
 mod proxy;
+mod show_config;
 mod status;
 mod top;
 mod up;
@@ -108,6 +109,7 @@ enum Command {
     Users(users::Args),
     LogLevel(log_level::Args),
     CheckConfig(check_config::Args),
+    ShowConfig(show_config::Args),
     Completions(completions::Args),
     Man(man::Args),
 }
@@ -135,6 +137,7 @@ impl Command {
             | Self::Backup(_)
             | Self::Restore(_)
             | Self::Users(_)
+            | Self::ShowConfig(_)
             | Self::LogLevel(_) => {
                 process::end_on_signals();
                 terminal::waiting::start();
@@ -196,6 +199,7 @@ pub fn run(cli: Cli) -> ExitCode {
         Command::Users(args) => done(users::run(args)),
         Command::LogLevel(args) => done(log_level::run(args)),
         Command::CheckConfig(args) => done(check_config::run(args)),
+        Command::ShowConfig(args) => done(show_config::run(args)),
         Command::Completions(args) => done(completions::run(args)),
         Command::Man(args) => done(man::run(args)),
     };

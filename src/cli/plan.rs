@@ -32,6 +32,8 @@ use ringfort_wire::map::LeaderPreference;
 use ringfort_wire::settings::{MAXMEMORY, MAXMEMORY_POLICY};
 
 use restarts::Restarts;
+use twox_hash::XxHash3_64;
+
 pub(super) use settings::SettingsPlan;
 pub(super) use twin::MAY_BE_TWIN;
 
@@ -78,11 +80,17 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
         None => Planned::of(&args.proposal)?,
     };
     if args.json {
-        out(&serde_json::to_string_pretty(&Shown { plan: &planned.plan, notes: &planned.notes })?);
+        out(&serde_json::to_string_pretty(&Shown {
+            plan: &planned.plan,
+            notes: &planned.notes,
+            id: planned.id(),
+        })?);
     } else {
         planned.show(Style::of_stdout(args.color));
         if args.from.is_some() {
             out(&view::losses(&planned.plan, Style::of_stdout(args.color), width()));
+        } else if !planned.plan.is_empty() {
+            out(&format!("id       {0}: `ringfort apply --plan {0}` does this or nothing", planned.id()));
         }
     }
     Ok(if planned.plan.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(CHANGES) })
@@ -94,6 +102,7 @@ struct Shown<'a> {
     #[serde(flatten)]
     plan: &'a Plan,
     notes: &'a [String],
+    id: String,
 }
 
 /// What a plan follows of a config file.
@@ -313,6 +322,14 @@ impl Planned {
             may_be_twin: false,
             file: file.to_owned(),
         })
+    }
+
+    /// Stands for this cluster, its last change of members, and all that the plan changes and moves. Sizes do not count.
+    pub(super) fn id(&self) -> String {
+        let Self { map, plan, .. } = self;
+        let parts =
+            (map.cluster_id.to_string(), map.planned_epoch, &plan.changes, &plan.moves, &plan.meta_moves);
+        format!("{:012x}", XxHash3_64::oneshot(serde_json::json!(parts).to_string().as_bytes()) >> 16)
     }
 
     /// Prints the plan as text.

@@ -121,12 +121,12 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         return single::run(&args.single_args, args.port, &args.log);
     }
     let port = args.port.map(NonZeroU16::try_from).transpose().context("--port 0 needs --single")?;
-    let (config, file, stamp) = prepare::config(args.config, args.data_dir.as_deref())?;
+    let (mut config, file, stamp) = prepare::config(args.config, args.data_dir.as_deref())?;
+    let proxy = config.proxy.take().map_or_else(prepare::usual_proxy, Ok)?;
+    config.proxy = Some(proxy);
     let offset = port.map_or(Ok(PortOffset::NONE), |port| PortOffset::to(port, &config))?;
     let config = offset.apply(config)?;
-    let proxy = config.proxy.as_ref().with_context(|| {
-        format!("{} has no [proxy] section: add it with listen = \"127.0.0.1:6379\"", file.display())
-    })?;
+    let proxy = config.proxy.as_ref().context("the proxy is missing")?;
     find::look_up_listeners(&config);
     let ringfort_cluster::config::ProxyConfig { listen, metrics, .. } = proxy.looked_up()?;
     config.load_tls(&file)?;

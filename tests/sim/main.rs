@@ -30,6 +30,7 @@ mod node;
 mod options;
 mod order;
 mod pipelines;
+mod pulses;
 mod recorded;
 mod settings;
 mod trace;
@@ -210,8 +211,9 @@ fn seeds() {
             None => replay(seed),
         };
     }
-    let events: [Event; 18] = [
+    let events: [Event; 19] = [
         ("a read that a follower answered", |report| report.follower_reads),
+        ("a leader that rested", |report| report.resting_leaders),
         ("a follower's read for its node's proxy", |report| report.local_follower_reads),
         ("a read that a proxy's node declined", |report| report.local_reads_declined),
         ("both outcomes of a local MGET", |report| report.local_mgets.min(report.local_mgets_declined)),

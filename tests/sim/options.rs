@@ -528,6 +528,8 @@ impl Options {
             queue_bytes,
             behind: tiny(4, usual.behind),
             return_ticks: tiny(100, usual.return_ticks),
+            // No scenario may depend on the heartbeats of a leader that rests.
+            slow_beat_ticks: u64::MAX,
             inflight_messages: tiny(2, usual.inflight_messages as u64) as usize,
             message_bytes: tiny(200, usual.message_bytes),
             committed_bytes: tiny(200, usual.committed_bytes),

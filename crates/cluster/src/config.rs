@@ -39,6 +39,7 @@ pub use secret::read as read_peer_secret;
 pub use start_keys::StartKeys;
 pub use user_secret::UserSecret;
 pub use worker_ports::PortRoom;
+pub use write::toml_of_cluster;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};

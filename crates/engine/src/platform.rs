@@ -20,6 +20,12 @@ pub(crate) fn limit_unsent(socket: &tokio::net::TcpStream, bytes: u32) {
     }
 }
 
+/// The time for which the calling thread was ready to run and had no CPU, µs. It is 0 where the system does not tell.
+pub(crate) fn thread_wait_us() -> u64 {
+    let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    text.split(' ').nth(1).and_then(|nanos| nanos.parse::<u64>().ok()).unwrap_or(0) / 1000
+}
+
 /// Allocates disk space for a range of a file, without changing the file's size.
 ///
 /// # Errors

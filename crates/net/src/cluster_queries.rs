@@ -1,8 +1,8 @@
 //! Carries a query to every node and proxy, over control links.
 //!
-//! No file lists the proxies, and a node may be unable to connect to one. So each proxy keeps a link to every node, on which
-//! the node asks ([`registration`], [`registry`]). The asker sends its query to all nodes, and each passes it on. A proxy is
-//! thus reached as long as it reaches any node, and neither a leader nor a worker takes part. A node's cluster port
+//! No file lists the proxies, and a node may be unable to connect to one. So each proxy keeps a link to every
+//! [keeper](ClusterMap::keepers), on which that node asks ([`registration`], [`registry`]). The asker sends its query to all
+//! nodes, and each passes it on. A proxy is thus reached as long as it reaches any keeper, and neither a leader nor a worker takes part. A node's cluster port
 //! registers in the same way, for CLIENT PAUSE and UNPAUSE.
 //!
 //! | frame | direction | JSON body | an empty body |
@@ -22,6 +22,7 @@ use core::cell::RefCell;
 use core::convert::Infallible;
 use core::future::poll_fn;
 use core::time::Duration;
+use ringfort_ordered::OrderedSet;
 use ringfort_resolver::next_finished;
 use ringfort_resp::level;
 use ringfort_ring::NodeId;
@@ -90,6 +91,8 @@ pub async fn ask_cluster(process: &dyn Process, query: Query) -> Answers {
     let except_port = process.clients().cluster_queries().port_id().filter(|_| query != Query::Activity);
     let frame = QueryFrame { id: random(), except_port, query };
     let answers = RefCell::new(Answers::new(map.nodes.iter().map(|node| node.id.0.clone())));
+    let registries = registries(&map);
+    let has_registry = |index: usize| registries.contains(&&map.nodes[index].id);
     let ask = async |index: usize| {
         let mut link = connect(process, &map, &map.nodes[index].id).await?;
         send(&mut link, FrameKind::ClusterQuery, &serde_json::to_vec(&frame)?).await?;
@@ -108,11 +111,16 @@ pub async fn ask_cluster(process: &dyn Process, query: Query) -> Answers {
         if let Err(error) = outcome {
             tracing::debug!(%error, "a node does not answer a cluster query");
         }
-        if is_for_proxies && answers.borrow().has_all_proxies() {
+        if is_for_proxies && answers.borrow().has_all_proxies(has_registry) {
             deadline = deadline.min(Instant::now() + MINORITY_WAIT);
         }
     }
     answers.take()
+}
+
+/// The nodes with which the proxies register.
+fn registries(map: &ClusterMap) -> OrderedSet<&NodeId> {
+    if map.has_pulse() { map.keepers() } else { map.nodes.iter().map(|node| &node.id).collect() }
 }
 
 /// Waits for the writes that a paused port has in flight, and returns its answer to the pause.

@@ -11,6 +11,7 @@
 
 mod handshake;
 mod outgoing;
+mod queue;
 mod tls;
 
 pub use handshake::{Incoming, accept, connect_within};

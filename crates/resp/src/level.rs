@@ -63,7 +63,7 @@ pub const NEWEST: u16 = 11;
 
 /// The draft number of [`NEWEST`]. Raise it with every change of `apply` or of a format at that level. Set it to 0 to declare
 /// the level final; nothing else has to change.
-pub const DRAFT: u8 = 5;
+pub const DRAFT: u8 = 6;
 
 /// The newest level that will not change any more.
 pub const NEWEST_FINAL: u16 = if DRAFT == 0 { NEWEST } else { NEWEST - 1 };
@@ -85,6 +85,9 @@ pub const ONE_PARTITION: u16 = 11;
 
 /// From this level on, nodes report late replies, and leave out of an answer what the proxy has from an earlier attempt.
 pub const KNOWN_BLOCKS: u16 = 11;
+
+/// From this level on, nodes send pulses to a few keepers in place of messages to all, and groups without work rest.
+pub const PULSE: u16 = 11;
 
 /// A proxy that knows this level is told which commands have done much work.
 pub const COSTS: u16 = 11;

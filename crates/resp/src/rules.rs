@@ -248,6 +248,8 @@ rules! {
     11 => refuses_partial_scans,
     /// Replies and scripts are limited by the memory of the smallest node.
     11 => fits_commands_to_memory,
+    /// An automatic `maxmemory` leaves no room for the loss of a node, if all nodes divide the memory of one machine.
+    11 => keeps_no_spare_on_one_machine,
     /// The powers and logarithms of Lua and JSON are rounded to the nearest double.
     11 => rounds_correctly,
     /// Batches can share their holds, and run in the order of their home's log.

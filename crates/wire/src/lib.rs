@@ -48,6 +48,7 @@ pub mod many;
 pub mod map;
 pub mod meta;
 pub mod monitored;
+pub mod pulse;
 mod put_back;
 pub mod read_index;
 pub mod request;

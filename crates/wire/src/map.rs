@@ -521,6 +521,12 @@ impl MapGroup {
         self.replicas.iter().chain(&self.leaving)
     }
 
+    /// Whether a replica is joining or leaving, or a recovery has yet to be reported.
+    pub fn is_changing(&self) -> bool {
+        !(self.joining.is_empty() && self.returned.is_empty() && self.leaving.is_empty())
+            || self.recovery.as_ref().is_some_and(|recovery| recovery.is_awaited)
+    }
+
     /// The nodes of all replicas that may take part. This includes leaving ones, because one of them may still lead.
     pub fn nodes(&self) -> OrderedSet<&NodeId> {
         self.peers().map(|replica| &replica.node).collect()

@@ -64,7 +64,9 @@ impl Model {
                 ScanStep::Reply(reply) => {
                     let number =
                         |key: &&[u8]| str::from_utf8(key).unwrap().lines().nth(1).unwrap().parse().unwrap();
-                    return parse_batch(&reply).map(|(next, keys)| (next, keys.iter().map(number).collect()));
+                    let (next, ..) = parse_batch(&reply)?;
+                    let keys = reply::array_elements(reply::array_elements(&reply)?[1])?;
+                    return Some((next, keys.iter().map(number).collect()));
                 }
             };
             self.round_trips += 1;

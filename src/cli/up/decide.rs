@@ -42,7 +42,7 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>)
     if running.tls != file.tls {
         ignore(Place::File, "[tls] takes effect when `ringfort up` starts again");
     }
-    if running.proxy != file.proxy {
+    if file.proxy.is_some() && running.proxy != file.proxy {
         ignore(Place::File, "[proxy] takes effect when `ringfort up` starts again");
     }
     if running.log != file.log {

@@ -5,7 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use ringfort_cluster::config::{Config, LOCAL_TOML, reason};
+use ringfort_cluster::config::{Config, LOCAL_TOML, ProxyConfig, reason};
 use ringfort_engine::files::{self, ReplaceOptions};
 use ringfort_engine::folder::{owner, read_map};
 use ringfort_engine::worker::core::DISK_FREE_MIN;
@@ -33,6 +33,13 @@ pub(super) fn config(
     path.parent().map_or(Ok(()), make_folder)?;
     write_config(&path, LOCAL_TOML)?;
     load(path)
+}
+
+/// The proxy for a file without `[proxy]`: that of the built-in file, whose status page then gets a free port.
+pub(super) fn usual_proxy() -> anyhow::Result<ProxyConfig> {
+    let proxy =
+        Config::parse(LOCAL_TOML, "the built-in file")?.proxy.context("the built-in file has no proxy")?;
+    Ok(ProxyConfig { metrics: None, ..proxy })
 }
 
 /// Creates and locks the data folder. The lock is held until the returned file is dropped.

@@ -44,6 +44,7 @@
 //! | [`held_slots_rest`], [`one_outcome`], [`nothing_left`] | two-phase commit with strict two-phase locking (Bernstein et al. 1987, 3.5 and 7.3) |
 //! | [`undivided_transactions`], [`exact_backup`] | our own: `docs/internals/backup.md` |
 //! | `no_early_expiry`, `right_time`, `wrong_clock_leads_nothing` | our own: `docs/internals/clocks.md` |
+//! | `no_work_at_rest`, `current_notes`, `silence_is_noticed` | our own: `docs/internals/pulse.md` |
 //! | `lowest_tier_leads`, `transfers_end` | our own: `docs/internals/leaders.md` |
 //! | `slow_node_leads_nothing`, `few_useless_moves`, `rarer_relapses`, `no_ignored_transfer` | our own: `docs/internals/slow-nodes.md` |
 //! | `one_owner`, `whole_children`, `durable_child`, `split_ends` | our own: `docs/internals/splits.md` |
@@ -74,6 +75,7 @@ mod map;
 mod messages;
 pub(crate) mod one_redis;
 mod order;
+mod pulse;
 mod reads;
 mod replica;
 mod sessions;
@@ -114,6 +116,7 @@ pub(crate) use order::{
     Proposal, client_order, global_primary_order, leader_reads, local_primary_order, no_write_after_a_gap,
     primary_integrity, quiet_means_current,
 };
+pub(crate) use pulse::{current_notes, no_work_at_rest, silence_is_noticed};
 pub(crate) use reads::current_read;
 pub(crate) use replica::{
     expired_keys_removed, growing_log_time, growing_state, known_level, no_false_divergence, one_vote,

@@ -33,6 +33,8 @@ impl World {
             self.leave_for_good(node);
             return;
         }
+        // A real node never asks itself, and mostly asks the meta group.
+        let other = if other == node { self.node_number(&own.meta.leader.0) } else { other };
         if self.nodes[node].kept.as_ref().is_none_or(|kept| kept.epoch != own.epoch) {
             self.nodes[node].kept = Some((*own).clone());
         }

@@ -168,7 +168,9 @@ impl World {
                 let len = 1 + self.rng.index(COUNTERS.len());
                 self.imports.sent[..len].iter_mut().for_each(|sent| *sent += 1);
                 let writes = COUNTERS.map(|key| format!("INCR {key}\r\nPEXPIREAT {key} 1\r\n"));
-                let (number, key) = (self.imports.sent[0], COUNTERS[len - 1]);
+                // A partition has one place for each database, so both counters may share it.
+                let place = if self.options.first_partitions() == 1 { 0 } else { len - 1 };
+                let (number, key) = (self.imports.sent[0], COUNTERS[place]);
                 let failing = if self.rng.one_in(8) { "LPUSH lock wrong\r\n" } else { "" };
                 let lines = format!(
                     "MULTI\r\n{}{failing}SET {{lock}}{key} {number} GET PXAT 1\r\nRINGFORT IMPORT PLACE {key}\r\n\

@@ -40,6 +40,7 @@ mod queues;
 pub(crate) mod raise;
 mod report;
 mod requests;
+mod rest;
 mod restores;
 pub(crate) mod reverted_folder;
 pub(crate) mod scripts;

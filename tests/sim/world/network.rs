@@ -402,7 +402,16 @@ impl World {
             || self.is_blocked(b, a)
             || self.is_outgrown(conn)
             || !matches!(self.conns[conn].what, Use::Peers | Use::Bulk) && self.is_gated(b);
+        // A firewall may answer for a node that runs.
+        let is_told = is_dead(a) || is_dead(b) || life.is_multiple_of(2);
         if is_refused || is_paused(a) || is_paused(b) {
+            for (here, there) in [(a, b), (b, a)] {
+                if is_refused && is_told && self.conns[conn].what == Use::Peers {
+                    let id = self.nodes[there].id.clone();
+                    let cores = self.nodes[here].workers.iter_mut().filter_map(|worker| worker.core.as_mut());
+                    cores.for_each(|core| core.peer_refuses(&id));
+                }
+            }
             let after = self.rng.spread(1_000, self.options.reconnect_us);
             self.after(after, Event::Connect { conn, life });
             return Ok(());

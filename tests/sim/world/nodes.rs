@@ -205,6 +205,7 @@ impl World {
             self.check_forgotten(node, worker)?;
         }
         self.check_leads(node, worker)?;
+        self.check_rest(node, worker)?;
         self.follow_durability(node)?;
         self.follow_split(node)?;
         self.check_budgets(node, worker)?;

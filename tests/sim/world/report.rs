@@ -114,6 +114,8 @@ pub(crate) struct Report {
     pub(crate) parts_declined: u64,
     /// Times that a worker went idle for more than one tick.
     pub(crate) rests: u64,
+    /// Turns after which a leader rested, counted for each group.
+    pub(crate) resting_leaders: u64,
     /// Appends for which their worker did not wait.
     pub(crate) late_appends: u64,
     /// Jobs delivered to blocking commands.
@@ -245,6 +247,7 @@ impl Report {
             ("parts_answered", self.parts_answered),
             ("parts_declined", self.parts_declined),
             ("rests", self.rests),
+            ("resting_leaders", self.resting_leaders),
             ("late_appends", self.late_appends),
             ("jobs", self.jobs),
             ("signals", self.signals),
@@ -381,6 +384,7 @@ impl Report {
         self.parts_answered += other.parts_answered;
         self.parts_declined += other.parts_declined;
         self.rests += other.rests;
+        self.resting_leaders += other.resting_leaders;
         self.late_appends += other.late_appends;
         self.jobs += other.jobs;
         self.signals += other.signals;

@@ -31,6 +31,8 @@ fn no_command_answers_like_an_empty_server_without_a_majority() {
     cluster.wait_until_equal();
     // INFO in a transaction shows what the leaders have reported.
     eventually("the proxy knows the count", START, || contains(client.exec("INFO keyspace"), "db0:keys=1,"));
+    // The second node would otherwise have the time to elect the third.
+    (0..2).for_each(|n| cluster.node(n).signal(Signal::STOP));
     (0..2).for_each(|n| cluster.kill(n));
     wait_for_part(
         &mut port,

@@ -184,3 +184,35 @@ fn new_nodes_leave_the_empty_cluster_that_they_have_formed_but_none_with_keys() 
     assert_eq!(code, Some(0), "{said}");
     eventually("the keys", START, || contains(call("DBSIZE"), ":10"));
 }
+
+#[test]
+fn only_the_reviewed_plan_is_applied_and_the_cluster_prints_its_own_file() {
+    let cluster = start(3, "partitions = 16", |_| String::new());
+    let id_of_plan = || {
+        let (_, said) = command(&cluster, &["plan", "FILE", "--json"]);
+        serde_json::from_str::<serde_json::Value>(&said).unwrap()["id"].as_str().unwrap().to_owned()
+    };
+    write(&cluster, "partitions = 16\nmoves_at_once = 3", |_| String::new());
+    let reviewed = id_of_plan();
+    // Somebody else changes the cluster, and then the file is edited once more.
+    write(&cluster, "partitions = 16", |_| memory(20));
+    apply(&cluster, &[]);
+    let text = write(&cluster, "partitions = 16\nmoves_at_once = 3", |_| memory(20));
+    let (code, said) = command(&cluster, &["apply", "FILE", "--plan", &reviewed]);
+    assert!(code == Some(1) && said.contains("has changed"), "{said}");
+    let reviewed = id_of_plan();
+    cluster.write_config(text.replace("moves_at_once = 3", "moves_at_once = 4"));
+    assert_eq!(command(&cluster, &["apply", "FILE", "--plan", &reviewed]).0, Some(1));
+    cluster.write_config(text);
+    apply(&cluster, &["--plan", &reviewed]);
+
+    assert_eq!(cluster.client().call("CONFIG SET timeout 77"), "+OK\r\n");
+    let (code, shown) = command(&cluster, &["show-config", "--config", "FILE"]);
+    assert!(
+        code == Some(0) && shown.contains("moves_at_once = 3") && shown.contains("timeout = \"77\""),
+        "{shown}"
+    );
+    cluster.write_config(shown);
+    let (code, said) = command(&cluster, &["plan", "FILE"]);
+    assert!(code == Some(0) && !said.contains("restart"), "{said}");
+}

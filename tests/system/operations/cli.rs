@@ -131,10 +131,6 @@ fn node_and_proxy_refuse_what_the_file_does_not_have() {
         &[&format!("error: no node 'n2' in {at}; its nodes are n1")],
     );
     assert_fails(&["proxy", "--config", at], &[&format!("error: {at} has no [proxy] section")]);
-    assert_fails(
-        &["up", "--config", at],
-        &[&format!("error: {at} has no [proxy] section: add it with listen = \"127.0.0.1:6379\"")],
-    );
 }
 
 #[test]

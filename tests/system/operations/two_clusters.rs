@@ -11,13 +11,14 @@ use crate::support::process::Process;
 use crate::support::tool::outcome;
 
 /// A command line for each subcommand that looks for a cluster. `FILE` is the config file.
-const LINES: [&str; 22] = [
+const LINES: [&str; 23] = [
     "status --config FILE",
     "bench --config FILE --cluster --mix set --keys 9 --clients 1 --duration 50ms",
     "bench fill --config FILE --keys 9 --clients 1",
     "check --config FILE --keep --clients 1 --rate 200 --duration 100ms",
     "top --config FILE",
     "plan --config FILE",
+    "show-config --config FILE",
     "apply FILE",
     "abort --config FILE",
     "transfer 0 n1 --config FILE",

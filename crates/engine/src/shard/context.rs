@@ -16,6 +16,7 @@ use super::timing::Times;
 use super::writes::Writes;
 use super::{Machine, MappedReplicas, Origin, Ports};
 use crate::clock::{ClusterTime, Trust};
+use ringfort_resp::level::PULSE;
 use ringfort_ring::NodeId;
 use ringfort_store::{ExpiredKey, Lookups, Store};
 use ringfort_wire::GroupId;
@@ -75,6 +76,20 @@ impl Context {
             times: Times::default(),
             applied_term: 0,
         }
+    }
+
+    /// Records that a leader is about to send a round that can renew its lease.
+    #[inline]
+    pub(super) fn issue_round(&mut self, now_us: u64) {
+        let is_brief = self.lease.issue(now_us, self.replicas.level >= PULSE);
+        self.raft.ask_brief_promises(is_brief);
+    }
+
+    /// Renews the lease, because a quorum has confirmed the round that was issued at `issued_us`.
+    #[inline]
+    pub(super) fn confirm_round(&mut self, term: u64, issued_us: u64) {
+        self.lease.time_round(issued_us, self.now_us);
+        self.lease.confirm(term, issued_us);
     }
 
     /// Queues an operation that the leader logs of its own accord, and that nobody gets a reply to.

@@ -5,19 +5,28 @@
 //! term. It counts from the moment before that round was sent.
 //!
 //! Every voter of the quorum has received a message from this leader since that moment, and neither campaigns nor votes
-//! for the next [`ELECTION_TICKS_MIN`] ticks. This relies on three things: pre-vote and check-quorum are on, a
-//! restarted voter withholds its vote for as long, and ticks never arrive in bursts. LeaseGuard (2026) discusses the
+//! for as long as the message has asked it to promise. This relies on three things: pre-vote and check-quorum are on, a
+//! restarted voter withholds its vote for the longest promise, and ticks never arrive in bursts. LeaseGuard (2026) discusses the
 //! general form.
 
-use super::raft::{ELECTION_TICKS_MIN, TICK_MS};
+use super::raft::{BRIEF_PROMISE_TICKS, ELECTION_TICKS_MIN, TICK_MS};
 
 /// Share of the lease, in percent, that is sacrificed to tolerate clock drift.
 const DRIFT_PERCENT: u64 = 10;
 
-/// Length of a lease, in microseconds of CLOCK_BOOTTIME. One tick is deducted because a voter's first tick may come at
-/// once.
-pub(crate) const LEASE_US: u64 =
-    (ELECTION_TICKS_MIN as u64 - 1) * TICK_MS * 1000 * (100 - DRIFT_PERCENT) / 100;
+/// Length of a lease, in microseconds of CLOCK_BOOTTIME.
+pub(crate) const LEASE_US: u64 = length_us(ELECTION_TICKS_MIN);
+/// Its length under the brief promise, which lets the followers replace a crashed leader sooner.
+const BRIEF_LEASE_US: u64 = length_us(BRIEF_PROMISE_TICKS);
+/// If a round takes longer, a brief lease would end before its renewal.
+const SLOW_ROUND_US: u64 = BRIEF_LEASE_US / 2;
+/// For so long after such a round, the leader asks for the long promise.
+const SLOW_US: u64 = 5_000_000;
+
+/// One tick is deducted because a voter's first tick may come at once.
+const fn length_us(promised_ticks: usize) -> u64 {
+    (promised_ticks as u64 - 1) * TICK_MS * 1000 * (100 - DRIFT_PERCENT) / 100
+}
 
 /// The lease of one group's leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,6 +37,12 @@ pub(crate) struct Lease {
     is_void: bool,
     /// Time of the last membership change. Rounds sent up to then were confirmed by the old members, and do not count.
     members_since_us: u64,
+    /// When the last round was issued.
+    issued_us: u64,
+    /// All messages since the round of this time have asked for the long promise; `None` while they ask for the brief one.
+    long_since_us: Option<u64>,
+    /// Until when the rounds count as slow.
+    slow_until_us: u64,
     /// The end of the node's own lease, which this one never outlasts; `u64::MAX` if the node needs none.
     node_until_us: u64,
     /// The log time from which the replica may not lead, because its fencing tokens would not be reserved.
@@ -41,6 +56,9 @@ impl Default for Lease {
             term: 0,
             is_void: false,
             members_since_us: 0,
+            issued_us: 0,
+            long_since_us: Some(0),
+            slow_until_us: 0,
             node_until_us: u64::MAX,
             time_limit_ms: None,
         }
@@ -48,6 +66,33 @@ impl Default for Lease {
 }
 
 impl Lease {
+    /// Records that a round is about to be sent. Returns whether all messages ask for the brief promise from now on.
+    #[inline]
+    pub(super) fn issue(&mut self, now_us: u64, may_be_brief: bool) -> bool {
+        let is_brief = may_be_brief && self.slow_until_us <= now_us;
+        self.long_since_us = (!is_brief).then(|| self.long_since_us.unwrap_or(self.issued_us));
+        self.issued_us = self.issued_us.max(now_us);
+        is_brief
+    }
+
+    /// Notes how long a round has taken.
+    #[inline]
+    pub(super) fn time_round(&mut self, issued_us: u64, now_us: u64) {
+        if issued_us + SLOW_ROUND_US < now_us {
+            self.slow_until_us = now_us + SLOW_US;
+        }
+    }
+
+    /// The length of the lease from a round. Any message since `issued_us` may have confirmed it, so all must have asked for as much.
+    #[inline]
+    fn length_us(&self, issued_us: u64) -> u64 {
+        if self.long_since_us.is_some_and(|since_us| since_us < issued_us) {
+            LEASE_US
+        } else {
+            BRIEF_LEASE_US
+        }
+    }
+
     /// Extends the lease after a quorum confirmed a round of `term` that was sent at `issued_us`.
     pub(crate) fn confirm(&mut self, term: u64, issued_us: u64) {
         // A new term starts without a lease, and is not affected by a transfer in an earlier term.
@@ -56,7 +101,7 @@ impl Lease {
         }
         if term == self.term && !self.is_void && self.members_since_us < issued_us {
             // Count from the send time: voters may have reset their election timers at any point after it.
-            self.until_us = self.until_us.max(issued_us + LEASE_US).min(self.node_until_us);
+            self.until_us = self.until_us.max(issued_us + self.length_us(issued_us)).min(self.node_until_us);
         }
     }
 
@@ -97,7 +142,7 @@ impl Lease {
 
     /// Whether less than half of the lease is left, so that it should be renewed.
     pub(crate) fn is_half_gone(&self, term: u64, now_us: u64) -> bool {
-        !self.covers(term, now_us + LEASE_US / 2)
+        !self.covers(term, now_us + self.length_us(now_us) / 2)
     }
 }
 
@@ -111,6 +156,23 @@ mod tests {
         lease.confirm(3, 1_000_000);
         assert!(lease.covers(3, 1_000_000 + LEASE_US - 1));
         assert!(!lease.covers(3, 1_000_000 + LEASE_US));
+    }
+
+    #[test]
+    fn is_long_only_if_no_message_since_its_round_has_asked_for_the_brief_promise() {
+        let mut lease = Lease::default();
+        let length = |lease: &Lease, issued_us| {
+            let mut lease = *lease;
+            lease.confirm(3, issued_us);
+            lease.until_us - issued_us
+        };
+        // The level is raised while the first round is in flight.
+        assert!(!lease.issue(1_000, false) && lease.issue(2_000, true));
+        assert_eq!(length(&lease, 1_000), BRIEF_LEASE_US);
+        lease.time_round(1_000, 100_000);
+        assert!(!lease.issue(101_000, true));
+        assert_eq!([2_000, 101_000].map(|us| length(&lease, us)), [BRIEF_LEASE_US, LEASE_US]);
+        assert!(lease.issue(100_000 + SLOW_US, true));
     }
 
     #[test]

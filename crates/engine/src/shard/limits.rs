@@ -22,6 +22,8 @@ pub struct Limits {
     pub behind: u64,
     /// Ticks that a replica leads before it returns leadership to the preferred replica.
     pub return_ticks: u64,
+    /// Ticks between two heartbeats of a leader that rests. They carry its fingerprint, and nothing else may need them.
+    pub slow_beat_ticks: u64,
     /// Most append messages in flight to one follower.
     pub inflight_messages: usize,
     /// Most bytes of entries in one append message; one entry alone may be larger.
@@ -58,6 +60,7 @@ impl Limits {
         queue_bytes: super::QUEUE_BYTES_MAX,
         behind: super::BEHIND_MAX,
         return_ticks: super::RETURN_TICKS,
+        slow_beat_ticks: 10_000 / raft::TICK_MS,
         inflight_messages: raft::INFLIGHT_MESSAGES_MAX,
         message_bytes: raft::MESSAGE_BYTES_MAX,
         committed_bytes: raft::COMMITTED_BYTES_MAX,

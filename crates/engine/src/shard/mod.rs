@@ -461,6 +461,17 @@ impl Group {
         self.cx.node_of(replica)
     }
 
+    /// The nodes of all replicas that may take part.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &NodeId> {
+        self.cx.replicas.peers.iter().map(|(_, node)| node)
+    }
+
+    /// Sets whether the boards vouch for this replica's leader, or for all its followers. It never rests before the first call.
+    /// Returns whether that ends a rest.
+    pub(crate) fn set_vouched(&mut self, is_vouched: bool) -> bool {
+        self.cx.raft.set_vouch(if is_vouched { raft::Vouch::Given } else { raft::Vouch::Missing })
+    }
+
     fn replica_on(&self, node: &NodeId) -> Option<u64> {
         self.cx.replicas.peers.iter().find(|(_, n)| n == node).map(|(r, _)| *r)
     }
@@ -655,6 +666,13 @@ impl Group {
     pub(crate) fn unreachable(&mut self, node: &NodeId) {
         if let Some(replica) = self.replica_on(node) {
             self.cx.raft.report_unreachable(replica);
+        }
+    }
+
+    /// Reports that `node` has refused a connection, so that its process has probably ended.
+    pub(crate) fn gone(&mut self, node: &NodeId) {
+        if let Some(replica) = self.replica_on(node) {
+            self.cx.raft.report_gone(replica);
         }
     }
 

@@ -5,6 +5,8 @@
 //!   staggered by rank, so that two followers of a dead leader do not split the vote;
 //! - longer timeouts after failed elections, whose votes may wait for slow disks;
 //! - a restarted voter that withholds its vote for one election timeout, since a leader's lease may still rely on it;
+//! - an earlier election after a leader's crash (`promise`);
+//! - silence while a group has no work (`rest`);
 //! - our own codec for messages (the crate's protobuf parser never sees outside bytes);
 //! - a driver that lends entries and keeps its buffers (`rounds`), in place of the crate's `RawNode`;
 //! - large entries and catch-up that wait for the worker (`bulk`);
@@ -18,7 +20,9 @@ mod divergence;
 mod fitness;
 mod members;
 mod message;
+mod promise;
 mod replay;
+mod rest;
 mod rounds;
 mod state;
 mod storage;
@@ -41,6 +45,8 @@ use std::rc::Rc;
 pub(crate) use bulk::BulkProgress;
 pub(super) use divergence::Fingerprint;
 pub use message::{Message, Promise};
+pub(super) use promise::BRIEF_PROMISE_TICKS;
+pub(super) use rest::Vouch;
 pub(crate) use rounds::{Committed, Round};
 pub use state::Follower;
 
@@ -144,6 +150,8 @@ pub struct Raft {
     leader_rank: usize,
     follower_timeout: usize,
     backoff: timing::Backoff,
+    promises: promise::Promises,
+    rest: rest::Rest,
     /// Ticks for which a restarted voter still ignores vote requests.
     silent_ticks: usize,
     /// The membership at the applied index.
@@ -258,6 +266,8 @@ impl Raft {
             leader_rank: usize::MAX,
             follower_timeout: 0,
             backoff: timing::Backoff::default(),
+            promises: promise::Promises::default(),
+            rest: rest::Rest::new(start.limits.slow_beat_ticks),
             silent_ticks,
             membership: start.membership,
             changed_at: 0,
@@ -299,18 +309,25 @@ impl Raft {
             // higher term would make this replica forget the leader, whose lease relies on it, and vote for another.
             return;
         }
+        if message.leader().is_some_and(|(_, term)| self.term() <= term) {
+            self.promises.give(&message);
+        }
         if kind == MessageType::MsgHeartbeat && message.inner.commit > self.last_index() {
             return self.report_lost_entries(message);
         }
         if kind == MessageType::MsgHeartbeatResponse && message.inner.index != 0 {
             self.forget_progress(&message);
         }
+        let is_heartbeat_wanted = self.note_for_rest(&message);
         self.record_fitness(&mut message);
         self.is_waiting = false;
         // The decoder rejects local message types. Responses from non-members are ignored.
         debug_assert!(!raft::raw_node::is_local_msg(kind));
         if !is_answer(kind) || self.engine.prs().get(message.from()).is_some() {
             let _ = self.engine.step(message.inner);
+        }
+        if is_heartbeat_wanted {
+            self.engine.ping();
         }
         self.set_timeout();
     }
@@ -352,12 +369,21 @@ impl Raft {
     ///
     /// Heartbeats could also go through the `raft` crate's `Ready`, at several times the cost.
     pub(crate) fn take_heartbeats(&mut self) -> impl Iterator<Item = Message> {
-        let (fitness, figures, fingerprint) =
-            (self.fitness_to_report(), self.memory_figures, self.fingerprint);
+        let reports = self.reports();
         let raft = &mut self.engine;
         let is_held = (raft.term, raft.vote) == (self.hard_state.term, self.hard_state.vote);
         let count = if is_held && raft.msgs.iter().all(message::is_heartbeat) { raft.msgs.len() } else { 0 };
-        raft.msgs.drain(..count).map(move |inner| message::with_reports(inner, fitness, figures, fingerprint))
+        raft.msgs.drain(..count).map(move |inner| reports.add_to(inner))
+    }
+
+    #[inline]
+    fn reports(&self) -> message::Reports {
+        message::Reports {
+            fitness: self.fitness_to_report(),
+            memory_figures: self.memory_figures,
+            fingerprint: self.fingerprint,
+            is_promise_brief: self.promises.asks_brief,
+        }
     }
 
     /// Sets the number that this replica's appends and heartbeats carry, and the number that its responses to them
@@ -477,7 +503,7 @@ impl Raft {
         m.set_msg_type(kind);
         (m.to, m.from, m.term, m.index) = (to, self.replica(), self.term(), index);
         m.context = Bytes::copy_from_slice(&round.to_le_bytes());
-        Message::new(m)
+        self.reports().add_to(m)
     }
 
     /// Starts a leadership transfer to `replica`. It is aborted after one election timeout.
@@ -489,6 +515,7 @@ impl Raft {
 
     /// Reports that the link to a peer broke, so that the peer is probed before more entries are sent.
     pub(crate) fn report_unreachable(&mut self, replica: u64) {
+        self.repeat_report();
         self.recently_active.retain(|&other| other != replica);
         // The peer may come back as a new process, for which its last report does not hold.
         self.reported_fitness.insert(replica, (self.term(), Fitness::Starting));

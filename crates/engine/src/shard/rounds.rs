@@ -159,7 +159,7 @@ impl Group {
         // A ReadIndex round that a quorum confirmed also renews the lease.
         for &(round, index) in &self.taken.reads {
             if let Some(issued_us) = self.reads.confirm(round, index) {
-                self.cx.lease.confirm(self.cx.raft.term(), issued_us);
+                self.cx.confirm_round(self.cx.raft.term(), issued_us);
             }
         }
         self.taken.reads.clear();

@@ -255,6 +255,7 @@ impl Group {
             self.cx.writes.queue.reuse_builder(batch.builder);
             let is_measured = change.is_measured;
             let copy = self.cx.writes.acceptance.is_some().then(|| data.clone());
+            self.cx.issue_round(now.boot_us);
             match self.cx.raft.propose(data) {
                 Ok(index) => {
                     self.cx.writes.inflight.push_back(Inflight {
@@ -412,7 +413,7 @@ impl Group {
         {
             if own.term == self.led_term {
                 // The commit proves that a quorum followed this leader after the entry was proposed.
-                self.cx.lease.confirm(own.term, own.proposed_us);
+                self.cx.confirm_round(own.term, own.proposed_us);
             }
             self.cx.times.answer_entry(&own);
             self.memory.forget(&own.change);

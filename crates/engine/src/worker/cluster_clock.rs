@@ -1,7 +1,7 @@
-//! Derives the cluster's time from the wall clocks of all nodes, so that a minority of wrong clocks changes nothing.
+//! Derives the cluster's time from the wall clocks of several nodes, so that a minority of wrong clocks changes nothing.
 //!
-//! Each node reads the clocks of the others every second. It keeps the cluster's time as an
-//! [offset](ringfort_wire::frame::clock) from its boot clock, and moves that only as far as a majority of all members is
+//! A node's own clock counts, and those of the keepers, which it reads with its pulses. It keeps the cluster's time as an
+//! [offset](ringfort_wire::frame::clock) from its boot clock, and moves that only as far as a majority of these clocks is
 //! certainly ahead or behind. So a wall clock that jumps has no effect even for a moment, and a node that hears too few
 //! others keeps the time that it has. With all readings, the result is their median.
 //!

@@ -23,6 +23,7 @@ mod feeds;
 mod health;
 mod hubs;
 mod interface;
+mod level10;
 mod meta;
 mod peers;
 mod replicas;
@@ -31,6 +32,7 @@ mod rounds;
 mod storage;
 mod tick;
 mod turn;
+mod vouching;
 
 pub use context::jobs::{Job, JobDone, ReceiveError};
 pub use replicas::{InheritJob, Inherited, check_diverged};
@@ -136,6 +138,7 @@ impl Core {
             cx,
         };
         core.start_replicas(map)?;
+        core.want_links(map);
         core.feeds.load_recordings(&mut core.cx, &*disk, map);
         core.reporting.publish(&core.cx);
         Ok(core)

@@ -37,6 +37,10 @@ pub enum WorkerMessage {
     },
     /// A report to the meta group ([`ringfort_wire::MetaChange`] as JSON).
     Meta(Vec<u8>),
+    /// Wakes the first worker, because an urgent note has been posted for its pulse.
+    Posted,
+    /// Wakes a worker, because the boards have begun or ceased to vouch for a node.
+    Verdicts,
     /// An answer for a client of the receiver.
     ClientReply {
         /// The client.

@@ -1,7 +1,7 @@
 //! A node's knowledge of who leads each partition, which it uses to redirect clients.
 //!
 //! There are two sources: leaders [announce](ringfort_wire::leads) themselves, and a local replica knows whom it
-//! follows. The later leader term wins. An announcement expires when it is not repeated, when the link to its node
+//! follows. The later leader term wins. An announcement expires when its node's pulses end, when the link to its node
 //! breaks, or when the local replica loses that leader.
 //!
 //! Leaders also announce the [use](ringfort_wire::usage) of their partitions. That outlasts a failover, but not an outage.
@@ -12,7 +12,7 @@ use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::leads::{LeaderTerm, Leads};
 use ringfort_wire::usage::{PartitionUsage, Usage};
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 /// Lifetime of an announcement in a small cluster, in calls of [`Leaders::age`] (1.5 s).
 const LIFE: u8 = 15;
@@ -42,6 +42,8 @@ pub struct Leaders {
     splits: AtomicU8,
     /// The lifetime of an announcement.
     life: AtomicU8,
+    /// Whether no keeper answers this node's pulses, so that no announcement arrives.
+    is_cut_off: AtomicBool,
     /// Rises whenever the known size of a partition changes.
     sizes_version: AtomicU64,
     /// The workers that have last announced that they are busy.
@@ -88,6 +90,7 @@ impl Leaders {
             known: RwLock::default(),
             splits: 0.into(),
             life: LIFE.into(),
+            is_cut_off: false.into(),
             sizes_version: 0.into(),
             busy: RwLock::default(),
         }
@@ -141,7 +144,30 @@ impl Leaders {
 
     /// The node to which a client is redirected: the partition's leader, unless that is unknown or this node.
     pub fn elsewhere<'a>(&self, partition: PartitionId, map: &'a ClusterMap) -> Option<&'a NodeId> {
-        self.of(partition, map).filter(|node| **node != self.own)
+        self.of(partition, map).or_else(|| self.guess(partition, map)).filter(|node| **node != self.own)
+    }
+
+    /// While no keeper answers, names another node with a replica of a partition that has none here. That one knows the leader.
+    fn guess<'a>(&self, partition: PartitionId, map: &'a ClusterMap) -> Option<&'a NodeId> {
+        let group = map.groups.get(usize::from(partition.0))?;
+        if !self.is_cut_off.load(Ordering::Relaxed) || group.replica_on(&self.own).is_some() {
+            return None;
+        }
+        let keepers = map.keepers();
+        [group.wanted_leader()].into_iter().chain(group.nodes()).find(|node| !keepers.contains(node))
+    }
+
+    pub(super) fn set_cut_off(&self, is_cut_off: bool) {
+        self.is_cut_off.store(is_cut_off, Ordering::Relaxed);
+    }
+
+    /// Whether the leader of `leader_term` still announces itself.
+    pub(super) fn is_announced(&self, partition: PartitionId, splits: u8, leader_term: LeaderTerm) -> bool {
+        let all = self.known.read();
+        let known = all.get(usize::from(partition.0)).filter(|_| splits == self.splits());
+        let announced =
+            known.filter(|it| it.life > LIFETIME_AFTER_CLOSE).and_then(|it| it.announced.as_ref());
+        announced.is_some_and(|(announced, _)| *announced == leader_term)
     }
 
     /// Whether a partition that is not led here has no leader to redirect to, but will probably have one soon. `own_term` is

@@ -17,6 +17,7 @@ mod node_lease;
 mod out_of_memory;
 mod ports;
 pub(crate) mod primaries;
+pub mod pulse;
 mod recording;
 mod replies;
 pub mod shared;

@@ -83,6 +83,8 @@ pub struct Shared {
     pub refusing_ports: Mutex<Vec<String>>,
     /// Who leads each partition, as far as this node knows.
     pub leaders: Arc<Leaders>,
+    /// This node's notes, and what the boards say of the other nodes.
+    pub pulse: Arc<super::pulse::SharedPulse>,
     pub(super) memory: Arc<NodeMemory>,
     pub(super) splits: NodeSplits,
     pub(super) lease: SharedLease,
@@ -159,6 +161,7 @@ impl Shared {
             older_node_seen_us: AtomicU64::new(0),
             refusing_ports: Mutex::default(),
             join_obstacle: Mutex::default(),
+            pulse: Arc::default(),
             memory: Arc::default(),
             splits: NodeSplits::new(workers),
             lease: SharedLease::default(),

@@ -253,9 +253,10 @@ impl Shell {
                         "the appends change their thread"
                     );
                 }
-                self.follow_peers();
                 self.follow_hub();
-                if let Some(percent) = load.sample(now.boot_us, crate::clock::thread_cpu_us) {
+                // A worker that gets only half a CPU, and waits for the rest, has no time to spare either.
+                let busy_us = || crate::clock::thread_cpu_us() + crate::platform::thread_wait_us();
+                if let Some(percent) = load.sample(now.boot_us, busy_us) {
                     self.shared.publish_busy_percent(self.worker, percent);
                     self.publish_port_commands(&proxy);
                 }
@@ -278,6 +279,7 @@ impl Shell {
         if self.core.borrow_mut().take_unsent_events() {
             self.flush_links(now);
         }
+        self.follow_peers();
         let (sends, jobs) = {
             let mut core = self.core.borrow_mut();
             core.send_ordinary_output(|node, worker, bytes| self.send_to_peer(node, worker, bytes));

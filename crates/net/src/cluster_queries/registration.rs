@@ -1,6 +1,6 @@
-//! A proxy's end of its links to all nodes, on which it answers cluster queries.
+//! A proxy's end of its links to the nodes, on which it answers cluster queries.
 
-use super::{HEARTBEAT_INTERVAL, connect, drain, receive, send};
+use super::{HEARTBEAT_INTERVAL, connect, drain, receive, registries, send};
 use crate::link::Link;
 use crate::page::Process;
 use crate::system::wall_us;
@@ -9,7 +9,7 @@ use core::convert::Infallible;
 use core::net::{IpAddr, SocketAddr};
 use core::pin::pin;
 use core::time::Duration;
-use ringfort_ordered::OrderedSet;
+use ringfort_ordered::OrderedMap;
 use ringfort_resolver::next_finished;
 use ringfort_ring::NodeId;
 use ringfort_session::{ProxyAnswer, ProxyIdentity, Query, QueryFrame};
@@ -40,29 +40,40 @@ pub struct Registration<'a> {
 }
 
 impl Registration<'_> {
-    /// Keeps a link to each node of the newest map until `work` ends, and then announces the proxy's stop.
+    /// Keeps a link to each keeper of the newest map until `work` ends, and then announces the proxy's stop.
     /// `new_map` waits for the next map.
     pub async fn during(&self, mut new_map: impl AsyncFnMut(), work: impl Future<Output = ()>) {
-        let (stop, answered) = (watch::Sender::new(false), RefCell::default());
-        let (mut nodes, mut links) = (OrderedSet::new(), Vec::new());
+        let answered = RefCell::default();
+        let (mut stops, mut links) = (OrderedMap::<NodeId, watch::Sender<bool>>::new(), Vec::new());
         let mut work = pin!(work);
         loop {
             let map = self.process.map();
-            for node in map.iter().flat_map(|map| &map.nodes).filter(|node| nodes.insert(node.id.clone())) {
-                links.push(Box::pin(self.keep_link(node.id.clone(), &answered, stop.subscribe())));
+            let wanted = map.as_deref().map(registries).unwrap_or_default();
+            // A node that is a keeper no longer is told of a stop, so that it does not miss this proxy.
+            for (node, stop) in &stops {
+                stop.send_if_modified(|is_stopped| {
+                    !wanted.contains(&node) && !std::mem::replace(is_stopped, true)
+                });
+            }
+            for node in wanted {
+                stops.entry(node.clone()).or_insert_with(|| {
+                    let (stop, stopped) = watch::channel(false);
+                    links.push(Box::pin(self.keep_link(node.clone(), &answered, stopped)));
+                    stop
+                });
             }
             tokio::select! {
                 () = &mut work => break,
                 () = new_map() => {}
-                Some(left) = next_finished(&mut links) => nodes.retain(|node| *node != left),
+                Some(left) = next_finished(&mut links) => drop(stops.remove(&left)),
             }
         }
-        stop.send_replace(true);
+        drop(stops);
         // A node that misses the announcement only names this proxy as silent for a while.
         let _ = timeout(STOP_TIMEOUT, async { while next_finished(&mut links).await.is_some() {} }).await;
     }
 
-    /// Returns `node` when it has left the cluster, or the proxy stops.
+    /// Returns `node` when it has left the cluster, or `stop` changes or closes.
     async fn keep_link(
         &self,
         node: NodeId,

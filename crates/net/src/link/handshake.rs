@@ -4,7 +4,7 @@
 //! end then takes the other for a process of [`PLAIN_LEVEL`]. So the checks that keep old versions out also refuse to raise
 //! the level while the cluster depends on such a link, and end it afterwards.
 
-use super::{Link, tls};
+use super::{Link, queue, tls};
 use crate::peer::{nonce, prepare, read_frame};
 use crate::tls::HANDSHAKE_RECORD;
 use crate::{faults, gate};
@@ -16,6 +16,7 @@ use ringfort_wire::PeerSecret;
 use ringfort_wire::hello::{self, HANDSHAKE_BYTES_MAX, Hello, HelloAck, Initiator, Responder};
 use std::io::{self, ErrorKind};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 /// The highest feature level of a link without the secret.
 const PLAIN_LEVEL: u16 = PEER_SECRETS - 1;
@@ -27,7 +28,7 @@ const NOT_ENCRYPTED: &str = "the link is not encrypted, although there is a peer
 /// Connects to the first address of a node's name at which the handshake succeeds and `check` accepts the answer.
 ///
 /// Each address gets its own timeout of `time`, and so does the first lookup of the name. A slower lookup continues in
-/// the background, and a later call uses its result.
+/// the background, and a later call uses its result. The wait for a [turn](queue) does not count, and may take as long again.
 ///
 /// # Errors
 /// The name has no known address, or no address works. A [refusal](crate::peer::is_refusal) takes precedence over other
@@ -41,10 +42,10 @@ pub async fn connect_within(
 ) -> io::Result<(Link, HelloAck)> {
     let check = &check;
     let attempt = |address| async move {
-        let (link, ack) = match (open(address, hello, secret).await, secret) {
+        let (link, ack) = match (open(time, address, hello, secret).await, secret) {
             (Err(refused), Some(secret)) if is_about_secret(&refused) && !secret.is_required() => {
                 let first_reason = |error| if is_about_secret(&error) { refused } else { error };
-                let (link, ack) = open(address, hello, None).await.map_err(first_reason)?;
+                let (link, ack) = open(time, address, hello, None).await.map_err(first_reason)?;
                 // A node that joins this cluster has no map yet, but must answer its members.
                 secret.note_level(PLAIN_LEVEL);
                 (link, HelloAck { feature_level: ack.feature_level.min(PLAIN_LEVEL), ..ack })
@@ -56,29 +57,37 @@ pub async fn connect_within(
         check(&ack)?;
         Ok((link, ack))
     };
-    resolver().connect(address, time, time, attempt).await
+    resolver().connect(address, time, time.saturating_mul(2), attempt).await
 }
 
 async fn open(
+    time: Duration,
     address: SocketAddr,
     hello: &Hello,
     secret: Option<&PeerSecret>,
 ) -> io::Result<(Link, HelloAck)> {
-    let mut link = match secret {
-        Some(_) => open_with_tls(address).await?,
-        None => Link::new(dial(address).await?, None),
+    // Dial before the turn, so that machines which are gone take no place.
+    let started = tokio::time::Instant::now();
+    let tcp = timeout(time, dial(address)).await??;
+    let time = time.saturating_sub(started.elapsed());
+    let handshake = async {
+        let mut link = match secret {
+            Some(_) => start_tls(tcp, address).await?,
+            None => Link::new(tcp, None),
+        };
+        let ack = initiate(&mut link, hello.clone(), secret).await?;
+        Ok((link, ack))
     };
-    let ack = initiate(&mut link, hello.clone(), secret).await?;
-    Ok((link, ack))
+    queue::in_turn(address, time.min(queue::WAIT_MAX), async { timeout(time, handshake).await? }).await
 }
 
 fn is_about_secret(error: &io::Error) -> bool {
     hello::is_about_secret(&error.to_string())
 }
 
-/// Opens a connection, and waits for the node's first answer to TLS.
-pub(super) async fn open_with_tls(address: SocketAddr) -> io::Result<Link> {
-    let mut link = Link::new(dial(address).await?, Some(tls::client(address.ip())?));
+/// Begins TLS on a new connection, and waits for the node's first answer.
+pub(super) async fn start_tls(tcp: TcpStream, address: SocketAddr) -> io::Result<Link> {
+    let mut link = Link::new(tcp, Some(tls::client(address.ip())?));
     link.write_all(&[]).await?;
     // A node without TLS reads the ClientHello as a frame that is too long, and closes without a word.
     match link.0.tcp.peek(&mut [0]).await {
@@ -88,7 +97,7 @@ pub(super) async fn open_with_tls(address: SocketAddr) -> io::Result<Link> {
     }
 }
 
-async fn dial(address: SocketAddr) -> io::Result<TcpStream> {
+pub(super) async fn dial(address: SocketAddr) -> io::Result<TcpStream> {
     let tcp = faults::connect(address).await?;
     prepare(&tcp)?;
     Ok(tcp)

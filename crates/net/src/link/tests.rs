@@ -160,7 +160,8 @@ fn a_relay_with_tls_of_its_own_cannot_pass_the_proofs_on() {
         let pass_on = async {
             let mut near = Link::new(next(&relay).await, Some(tls::server().unwrap()));
             tls::channel_binding(&mut near).await.unwrap();
-            let mut far = handshake::open_with_tls(node_address).await.unwrap();
+            let tcp = handshake::dial(node_address).await.unwrap();
+            let mut far = handshake::start_tls(tcp, node_address).await.unwrap();
             tls::channel_binding(&mut far).await.unwrap();
             // Hello, Challenge, Proof and the node's answer, all unchanged.
             for _ in 0..4 {

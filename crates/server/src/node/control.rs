@@ -98,12 +98,7 @@ impl Control {
                 }
                 FrameKind::PageReport => self.metrics.put_report(&mut out),
                 FrameKind::ProxyReady => {
-                    let is_ready = self.metrics.proxy_not_ready().is_none();
-                    let is_slow = is_ready && self.shared.health.slow_reason().is_some();
-                    frame::put(&mut out, FrameKind::ProxyReady, |o| {
-                        o.push(if is_slow { 2 } else { is_ready.into() });
-                        o.extend(super::sentinel::reached_partitions(&self.shared).to_le_bytes());
-                    });
+                    frame::put(&mut out, FrameKind::ProxyReady, |o| o.extend(self.proxy_readiness()));
                 }
                 FrameKind::ProxyHello => return Ok(self.proxies.register(stream, &body).await?),
                 FrameKind::ClusterQuery => {

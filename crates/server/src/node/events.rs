@@ -73,6 +73,7 @@ impl Control {
     /// Tells the peers that the coming stop is planned.
     pub(super) fn announce_stop(&self) {
         self.events.is_stopping.send_replace(true);
+        self.post_condition();
         peers::planned_stop(&self.node).record();
     }
 
@@ -109,7 +110,7 @@ async fn observe(control: Rc<Control>) {
     let mut checked = Instant::now();
     let mut is_clock_wrong = false;
     let mut current_from = Instant::now();
-    peers.follow(&map, &control);
+    peers.follow(&map, &control.node);
     moves::zones(&map, now_ms()).for_each(Event::record);
     loop {
         let slept = Instant::now();
@@ -125,8 +126,10 @@ async fn observe(control: Rc<Control>) {
             }
             moves::restarts(&map, &newer).into_iter().for_each(Event::record);
             map = newer;
-            peers.follow(&map, &control);
+            peers.follow(&map, &control.node);
         }
+        control.post_condition();
+        peers.read_notes(&map, &control);
         *shared.absent_peers.lock() = peers.absent();
         clock::record_change(shared, &mut is_clock_wrong);
         if has_missed_some {
@@ -139,6 +142,7 @@ async fn observe(control: Rc<Control>) {
         }
         if checked.elapsed() >= CHECK_INTERVAL {
             checked = Instant::now();
+            control.post_progress();
             divergence::record(&control, &mut diverged);
             *shared.last_trouble.lock() = journal().last_trouble();
             if shared.is_out_of_memory() {

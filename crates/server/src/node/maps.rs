@@ -15,8 +15,9 @@ use tokio::time::{Instant, timeout_at};
 const MAP_WAIT: Duration = Duration::from_secs(1);
 /// How long the steps of other nodes' moves are collected for one answer. Each new map is work for its whole size.
 const OTHERS_STEPS_WAIT: Duration = Duration::from_millis(400);
-/// Number of map requests that a member of the meta group sends to one node before it tries another.
-const MEMBER_QUERIES: u32 = 4;
+/// Number of requests without a newer map after which another node is asked. This one may lag, which the access lease's answers
+/// would show sooner.
+const EMPTY_ANSWERS_MAX: u32 = 60;
 /// Failed polls for the map after which the next member is asked at once. So many may be down while clients wait for this
 /// node to learn of a cut-over's fence.
 const QUICK_RETRIES: u64 = 2;
@@ -94,13 +95,12 @@ impl Control {
         }
     }
 
-    /// Fetches newer maps from one node, until it has had none for [`MAP_WAIT`].
+    /// Fetches newer maps from one node, on one link for about a minute.
     ///
-    /// A member of the meta group gets maps through its replica anyway. It only checks for missed ones,
-    /// [`MEMBER_QUERIES`] times per link.
+    /// A member of the meta group gets maps through its replica anyway, and only checks for missed ones.
     async fn follow_from(&self, map: &ClusterMap, node: &NodeId, is_member: bool) -> anyhow::Result<()> {
         let wait = if is_member { Duration::ZERO } else { MAP_WAIT };
-        let mut queries_left = if is_member { MEMBER_QUERIES } else { 1 };
+        let mut queries_left = if map.meta.nodes().contains(&node) { EMPTY_ANSWERS_MAX } else { 1 };
         let (directory, secret) = (&self.shared.directory, self.secret.as_ref());
         let connected = directory.connect_within(PROBE_TIMEOUT, map, node, &self.hello(), secret).await;
         let (mut stream, _) = connected.inspect_err(|error| self.shared.link_failed(error))?;
@@ -114,10 +114,10 @@ impl Control {
             anyhow::ensure!(kind == FrameKind::Map, "a question for the map was answered by something else");
             if answer.is_empty() {
                 queries_left -= 1;
-                if queries_left == 0 || known.meta.replica_on(&self.node).is_some() != is_member {
+                if queries_left == 0 || known.meta.replicas != map.meta.replicas {
                     break;
                 }
-                tokio::time::sleep(MAP_WAIT).await;
+                tokio::time::sleep(MAP_WAIT - wait).await;
                 continue;
             }
             let map = ClusterMap::from_json_after(&answer, Some(&known))?;

@@ -6,6 +6,7 @@ mod access_leases;
 mod addresses;
 mod admissions;
 mod control;
+mod direct_link;
 mod disk_reserve;
 mod events;
 mod folder;

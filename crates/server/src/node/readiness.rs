@@ -4,11 +4,8 @@ use super::control::Control;
 use ringfort_engine::shard::GroupStatus;
 use ringfort_engine::worker::shared::Shared;
 use ringfort_net::system::spawn_local;
+use ringfort_net::{EVENTS_PAUSE, until_next_look};
 use std::rc::Rc;
-use std::time::Duration;
-
-/// Pause between two checks. The workers publish their leaders as often.
-const CHECK_PAUSE: Duration = Duration::from_millis(100);
 
 impl Control {
     /// Keeps the state of the health checks up to date, for as long as the node runs.
@@ -16,10 +13,10 @@ impl Control {
         let contact = &self.metrics.contact;
         let mut settling = spawn_local(Rc::clone(&self).settle());
         loop {
-            tokio::time::sleep(CHECK_PAUSE).await;
+            tokio::time::sleep(until_next_look()).await;
             let was_cut_off = contact.is_cut_off();
             // Time in which this thread did not run does not count: the workers may have had no CPU either.
-            contact.record(knows_leader(&self.shared), CHECK_PAUSE);
+            contact.record(knows_leader(&self.shared), EVENTS_PAUSE);
             if contact.is_cut_off() && !was_cut_off {
                 // The replicas fall behind now, so no other node may be stopped until they have caught up again.
                 settling.abort();

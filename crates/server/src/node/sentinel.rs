@@ -21,7 +21,7 @@ use connection::{Connection, Step};
 use masters::{Masters, Readiness, View};
 use peers::Peers;
 use reach::Reach;
-pub(super) use reach::reached_partitions;
+use reach::reached_partitions;
 use ringfort_cluster::config::NodeConfig;
 use ringfort_cluster::node_report::NodeState;
 use ringfort_engine::clock::{Clock as _, SystemClock};
@@ -109,13 +109,9 @@ async fn follow_leaders(control: Rc<Control>, views: watch::Sender<Rc<View>>) {
     loop {
         tokio::time::sleep(POLL).await;
         let Some(map) = shared.map().filter(|_| shared.state() != NodeState::Loading) else { continue };
-        let own = match (metrics.proxy_not_ready(), shared.health.slow_reason()) {
-            (Some(_), _) => Readiness::Down,
-            (None, Some(_)) => Readiness::Slow,
-            (None, None) => Readiness::Fit,
-        };
+        let (own, own_count) = control.post_readiness();
         let now_us = SystemClock.now().boot_us;
-        let own_count = (own != Readiness::Down).then(|| (&shared.node, reached_partitions(shared)));
+        let own_count = own_count.map(|count| (&shared.node, count));
         reach.update(&peers.reached_partitions().chain(own_count).collect(), now_us);
         let view = masters.update(
             &map,
@@ -131,7 +127,7 @@ async fn follow_leaders(control: Rc<Control>, views: watch::Sender<Rc<View>>) {
             },
             now_us,
         );
-        peers.follow(&view.others, &control);
+        peers.follow(&view.others, &map, &control);
         if let Some(clients) = metrics.proxy.get() {
             // Repeating this also closes a connection that was on its way to a worker the last time.
             let role = if metrics.contact.is_cut_off() { SentinelRole::CutOff } else { view.own_role() };

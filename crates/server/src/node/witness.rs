@@ -1,17 +1,18 @@
 //! Remembers how far the data folders of the other members have got, so that one which is put back is noticed after a
 //! reboot too (`docs/internals/folders.md`).
 //!
-//! A node announces each new run to all members, and then reports its progress every second, with its
-//! [condition](super::events). A starting node asks what they remember. Both use a frame of the kind `FolderReport`: the
-//! request holds the sender's [`Progress`] or `null`, and the answer a [`Report`], both as JSON.
+//! A node announces each new run to all members, and then posts its progress for the pulse every second. A starting
+//! node asks what they remember. A link carries this in a frame of the kind `FolderReport`: the request
+//! holds the sender's [`Progress`] or `null`, and the answer a [`Report`], both as JSON.
 
 use super::control::Control;
 use ringfort_cluster::folders::{FolderState, Progress};
 use ringfort_net::event;
 use ringfort_net::presence::PeerAddress;
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resolver::next_finished;
 use ringfort_ring::NodeId;
+use ringfort_wire::pulse::Topic;
 use ringfort_wire::{ClusterMap, FrameKind, frame};
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
@@ -136,6 +137,21 @@ impl Control {
         frame::put(out, FrameKind::FolderReport, |out| out.extend(json.as_bytes()));
     }
 
+    /// Posts this node's progress for the pulse, after the id of its folder.
+    pub(super) fn post_progress(&self) {
+        let json = serde_json::json!(self.folder.progress(&self.shared)).to_string();
+        self.shared.pulse.post(Topic::Folder, &[&self.store_id.to_le_bytes(), json.as_bytes()].concat());
+    }
+
+    /// Handles a note of [`Self::post_progress`].
+    pub(super) fn receive_folder_note(&self, note: &[u8]) {
+        if let Some((store_id, json)) = note.split_first_chunk()
+            && let Err(error) = self.receive_progress(u128::from_le_bytes(*store_id), json)
+        {
+            event!(DEBUG, %error, "a note about a data folder is malformed");
+        }
+    }
+
     /// Handles the body of a frame of [`Self::put_progress`].
     pub(super) fn receive_progress(&self, store_id: u128, body: &[u8]) -> serde_json::Result<()> {
         serde_json::from_slice(body).map(|progress| self.remember(store_id, progress))
@@ -152,10 +168,11 @@ impl Control {
             self.witness.new_run.notify_one();
         }
         // The report counts even if it is lower. Its node has passed its check, and must not be suspected at every start.
-        seen.insert(id, progress);
-        let is_listed =
-            |id: &str| map.nodes.iter().any(|node| u128::from_str_radix(id, 16) == Ok(node.store_id));
-        seen.retain(|id, _| is_listed(id));
+        if seen.insert(id, progress).is_none() {
+            let listed: OrderedSet<String> =
+                map.nodes.iter().map(|node| format!("{:032x}", node.store_id)).collect();
+            seen.retain(|id, _| listed.contains(id));
+        }
         self.witness.changed.notify_one();
     }
 

@@ -91,9 +91,10 @@ impl Answers {
         self.proxies.insert(port_id, (own, ProxyAnswer::Text(text)));
     }
 
-    /// Whether a majority of the nodes has answered, and no other node holds a proxy's answer.
-    pub fn has_all_proxies(&self) -> bool {
-        2 * self.node_texts().count() > self.nodes.len()
+    /// Whether a majority of the nodes that know the proxies has answered, and no other node holds a proxy's answer.
+    pub fn has_all_proxies(&self, knows_proxies: impl Fn(usize) -> bool + Copy) -> bool {
+        let knowing = (0..self.nodes.len()).filter(|index| knows_proxies(*index));
+        2 * knowing.clone().filter(|index| self.nodes[*index].1.is_some()).count() > knowing.count()
             && self.proxies.values().all(|(_, answer)| *answer != ProxyAnswer::Elsewhere)
     }
 
@@ -216,12 +217,12 @@ mod tests {
         for (node, answer) in [ProxyAnswer::Silent(5), ProxyAnswer::Elsewhere].into_iter().enumerate() {
             answers.add(node, NodeFrame::Proxy(proxy.clone(), answer));
             answers.add(node, NodeFrame::Own("1".to_owned()));
-            assert!(!answers.has_all_proxies());
+            assert!(!answers.has_all_proxies(|_| true));
         }
         assert!(answers.join(&query).unwrap_err().starts_with("ERR no answer from node c, proxy p:1:"));
         answers.add(2, NodeFrame::Proxy(proxy.clone(), ProxyAnswer::Text("4".to_owned())));
         answers.add(0, NodeFrame::Proxy(proxy, ProxyAnswer::Silent(9)));
-        assert!(answers.has_all_proxies() && answers.join(&query).is_err());
+        assert!(answers.has_all_proxies(|_| true) && answers.join(&query).is_err());
         answers.add(2, NodeFrame::Own("0".to_owned()));
         assert_eq!(answers.join(&query).as_deref(), Ok("6"));
     }

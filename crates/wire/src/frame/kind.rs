@@ -140,6 +140,10 @@ frame_kinds! {
     Invitation = 54,
     /// The [use](crate::usage) of the partitions that a worker leads, sent to nodes.
     Usage = 55,
+    /// A node's [pulse](crate::pulse).
+    Pulse = 56,
+    /// The answer to a pulse.
+    BoardNews = 57,
     /// How far a node's data folder has got, or what another node remembers of that.
     FolderReport = 58,
     /// A request for an access lease, or its grant.

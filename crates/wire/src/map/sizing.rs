@@ -1,6 +1,6 @@
 //! What the map records so that `maxmemory` and the partitions can follow the nodes. All of this needs level 10.
 
-use super::ClusterMap;
+use super::{ClusterMap, MapNode};
 use crate::settings::{AUTO, MAXMEMORY, SCRIPT_BYTES};
 use ringfort_ring::NodeId;
 use ringfort_ring::room::{Capacity, Rooms, capacity};
@@ -96,7 +96,14 @@ impl ClusterMap {
     /// What the members can hold together, whether they are up or not. `None` until each of them has reported its machine.
     pub fn capacity(&self) -> Option<Capacity> {
         let (members, rooms) = (self.members(), self.rooms());
-        let all = capacity(&members, &rooms, self.replicas)?;
+        // Nodes that divide one machine's memory fail together, and a further one would only lower the limit.
+        let machine_of = |node: &MapNode| node.machine.filter(|_| node.memory == 0).map(|machine| machine.id);
+        let is_one_machine = self
+            .nodes
+            .iter()
+            .all(|node| machine_of(node).is_some() && machine_of(node) == machine_of(&self.nodes[0]));
+        let has_spare = !(is_one_machine && self.rules().keeps_no_spare_on_one_machine());
+        let all = capacity(&members, &rooms, self.replicas, has_spare)?;
         if self.implied_tags().is_sharded() {
             return Some(all);
         }

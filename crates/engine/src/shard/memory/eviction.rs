@@ -113,7 +113,7 @@ impl Shortage {
 impl Memory {
     /// Publishes this replica's size. On a leader, also lets held writes try again and decides how far to move the hand.
     pub(in crate::shard) fn tick(&mut self, cx: &mut Context, expiry: &mut Expiry, ticks: u64) {
-        self.age_reports(ticks);
+        self.age_reports(cx, ticks);
         self.correct_account(cx);
         self.publish_evictable(cx);
         let (settings, evicted_keys) = (self.budget(), cx.machine.evicted_keys());

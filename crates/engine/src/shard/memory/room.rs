@@ -149,9 +149,20 @@ impl Memory {
         }
     }
 
-    /// Forgets the figures that have not been renewed for too long.
-    pub(super) fn age_reports(&mut self, ticks: u64) {
+    /// Forgets the figures that have not been renewed for too long. In a group that rests, they are renewed when they change.
+    pub(super) fn age_reports(&mut self, cx: &mut Context, ticks: u64) {
         let reports = &mut self.reports;
+        if cx.raft.is_resting() {
+            // What the leader concludes from a report also depends on the budgets and on its own node.
+            let own = self
+                .account
+                .as_ref()
+                .map(|it| it.settings().bytes.cast_signed() - it.other_bytes().cast_signed());
+            if reports.followers.iter().any(|report| Some(report.own_capacity) != own) {
+                cx.raft.repeat_heartbeats();
+            }
+            return;
+        }
         reports.fresh_ticks = reports.fresh_ticks.saturating_sub(ticks);
         reports.followers.retain_mut(|report| {
             report.fresh_ticks = report.fresh_ticks.saturating_sub(ticks);

@@ -4,7 +4,7 @@
 //! entries for followers, and the next round decides. A follower that lacks only a few cached bytes gets them at once. Any
 //! other becomes a *bulk follower*, and gets entries only from [`Raft::next_bulk`] until [`Raft::end_bulk`].
 
-use super::{Message, Raft, message};
+use super::{Message, Raft};
 use raft::eraftpb::MessageType;
 use raft::{Progress, ProgressState};
 
@@ -118,10 +118,7 @@ impl Raft {
         let is_sent = self.send_entries(replica);
         let append = self.engine.msgs.pop_if(|m| is_sent && m.msg_type == MessageType::MsgAppend)?;
         let last_index = append.index + append.entries.len() as u64;
-        Some((
-            message::with_reports(append, self.fitness_to_report(), self.memory_figures, self.fingerprint),
-            last_index,
-        ))
+        Some((self.reports().add_to(append), last_index))
     }
 
     /// Lets a bulk follower get ordinary messages again. If its bulk `is_lost`, it first has to answer a heartbeat.

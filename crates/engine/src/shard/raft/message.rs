@@ -14,6 +14,8 @@ pub struct Message {
     pub(super) inner: eraftpb::Message,
     /// The sender's [memory figure](super::Raft::set_memory_figures); 0 for the kinds of messages that have none.
     pub(super) memory_figure: u64,
+    /// Whether a leader asks only for the [brief promise](super::promise).
+    pub(super) is_promise_brief: bool,
 }
 
 /// What a message promises about its sender's disk.
@@ -34,8 +36,8 @@ pub struct Promise {
 /// | offset | size | field |
 /// | --- | --- | --- |
 /// | 0 | 1 | message type |
-/// | 1 | 8 x 9 | to, from, term, log term, index, commit, commit term, reject hint, request snapshot; appends, heartbeats and their responses have a memory figure in place of the commit term; heartbeats, vote requests and votes have a fingerprint in the last two; the answer to a heartbeat has an index only if its sender has lost that entry |
-/// | 73 | 1 | bit 0: reject (of the answer to a heartbeat: the sender is not fit, and the reject hint has its grade), bit 1: a snapshot's metadata follows the context |
+/// | 1 | 8 x 9 | to, from, term, log term, index, commit, commit term, reject hint, request snapshot; appends, heartbeats and their responses have a memory figure in place of the commit term; heartbeats, vote requests and votes have a fingerprint in the last two; the answer to a heartbeat has an index only if its sender has lost that entry, and a log term only if it asks for another heartbeat |
+/// | 73 | 1 | bit 0: reject (of the answer to a heartbeat: the sender is not fit, and the reject hint has its grade), bit 1: a snapshot's metadata follows the context, bit 2: a leader asks for the brief promise |
 /// | 74 | 4 + n | context |
 /// | .. | 16 + 4 + n | snapshot: index, term, its [`Membership`] |
 /// | .. | 4 | count of entries |
@@ -43,7 +45,7 @@ pub struct Promise {
 impl Message {
     /// Wraps a message that has no memory figure.
     pub(super) fn new(inner: eraftpb::Message) -> Self {
-        Self { inner, memory_figure: 0 }
+        Self { inner, memory_figure: 0, is_promise_brief: false }
     }
 
     /// The recipient's replica id.
@@ -115,7 +117,7 @@ impl Message {
     /// Whether this responds to a heartbeat without a ReadIndex round. The leader only needs it within its election
     /// timeout.
     pub(crate) fn is_idle_answer(&self) -> bool {
-        self.is_heartbeat_response() && self.inner.context.is_empty()
+        self.is_heartbeat_response() && self.inner.context.is_empty() && !self.asks_for_heartbeat()
     }
 
     /// Removes the ReadIndex round from a heartbeat or its response, which then confirms nothing.
@@ -177,7 +179,7 @@ impl Message {
         let mut head = [0; 78];
         head[0] = m.get_msg_type() as u8;
         head[1..73].copy_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
-        head[73] = u8::from(m.reject) | u8::from(has_snapshot) << 1;
+        head[73] = u8::from(m.reject) | u8::from(has_snapshot) << 1 | u8::from(self.is_promise_brief) << 2;
         head[74..].copy_from_slice(&(m.context.len() as u32).to_le_bytes());
         out.extend_from_slice(&head);
         if !m.context.is_empty() {
@@ -253,7 +255,8 @@ impl Message {
             let data = Bytes::copy_from_slice(r.bytes()?);
             m.entries.push(to_raft(LogEntry { index, term, kind, data }));
         }
-        if r.is_empty() { Ok(Self { inner: m, memory_figure }) } else { Err(r.malformed()) }
+        let is_promise_brief = flags & 4 != 0;
+        if r.is_empty() { Ok(Self { inner: m, memory_figure, is_promise_brief }) } else { Err(r.malformed()) }
     }
 }
 
@@ -272,28 +275,34 @@ fn is_figure_of_follower(kind: MessageType) -> Option<bool> {
     }
 }
 
-/// Adds the sender's memory figure to a message. Its fitness and fingerprint go into fields that the engine does not use in
-/// these messages.
-#[inline]
-pub(super) fn with_reports(
-    mut inner: eraftpb::Message,
-    fitness: Fitness,
-    (as_leader, as_follower): (u64, u64),
-    fingerprint: Fingerprint,
-) -> Message {
-    if has_fingerprint(inner.msg_type) {
-        (inner.reject_hint, inner.request_snapshot) = (fingerprint.index, fingerprint.digest);
+/// What a replica adds to the messages of the engine.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Reports {
+    pub(super) fitness: Fitness,
+    pub(super) memory_figures: (u64, u64),
+    pub(super) fingerprint: Fingerprint,
+    pub(super) is_promise_brief: bool,
+}
+
+impl Reports {
+    /// The fitness and the fingerprint go into fields that the engine does not use in these messages.
+    #[inline]
+    pub(super) fn add_to(self, mut inner: eraftpb::Message) -> Message {
+        let Self { fitness, memory_figures: (as_leader, as_follower), fingerprint, is_promise_brief } = self;
+        if has_fingerprint(inner.msg_type) {
+            (inner.reject_hint, inner.request_snapshot) = (fingerprint.index, fingerprint.digest);
+        }
+        if inner.msg_type == MessageType::MsgHeartbeatResponse {
+            inner.reject = !fitness.is_fit();
+            inner.reject_hint = fitness.number();
+        }
+        let memory_figure = match is_figure_of_follower(inner.msg_type) {
+            Some(true) => as_follower,
+            Some(false) => as_leader,
+            None => 0,
+        };
+        Message { inner, memory_figure, is_promise_brief }
     }
-    if inner.msg_type == MessageType::MsgHeartbeatResponse {
-        inner.reject = !fitness.is_fit();
-        inner.reject_hint = fitness.number();
-    }
-    let memory_figure = match is_figure_of_follower(inner.msg_type) {
-        Some(true) => as_follower,
-        Some(false) => as_leader,
-        None => 0,
-    };
-    Message { inner, memory_figure }
 }
 
 /// The message types that replicas may send each other. Proposals are never forwarded, and ReadIndex messages go to the

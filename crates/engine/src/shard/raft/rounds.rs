@@ -16,7 +16,7 @@
 //! 6. A new leader has no entry or snapshot waiting for the disk, because its vote requests waited for them.
 
 use super::convert::{from_raft, membership_of, take_from_raft};
-use super::{GroupStorage, Membership, Message, Raft, message};
+use super::{GroupStorage, Membership, Message, Raft};
 use crate::log::{HardState, LogEntry};
 use raft::StateRole;
 use ringfort_store::prefetch;
@@ -220,12 +220,8 @@ impl Raft {
     /// Takes the messages of the round that was just taken.
     pub(crate) fn take_messages(&mut self) -> impl Iterator<Item = Message> {
         self.drop_overtaking_appends();
-        let (fitness, figures, fingerprint) =
-            (self.fitness_to_report(), self.memory_figures, self.fingerprint);
-        self.engine
-            .msgs
-            .drain(..)
-            .map(move |inner| message::with_reports(inner, fitness, figures, fingerprint))
+        let reports = self.reports();
+        self.engine.msgs.drain(..).map(move |inner| reports.add_to(inner))
     }
 
     /// Lends the entries of the round that was just taken, as the two slices of a ring buffer.

@@ -497,3 +497,41 @@ fn a_replica_that_has_nothing_gets_a_snapshot_unless_the_log_is_tiny_or_nothing_
     // The empty replica's acknowledgement may be needed to commit the first entry.
     assert_eq!(sent_to_an_empty_replica(large, 0, false), (vec![MessageType::MsgAppend], false));
 }
+
+/// Sends a follower heartbeats that ask for the brief promise or not, and then tells it at every tick that its leader is gone.
+/// Returns the ticks for which it refuses to vote.
+fn loyal_ticks(is_restart: bool, are_brief: &[bool]) -> usize {
+    let mut raft = Raft::new(Start { is_restart, ..start(2, &[1, 2, 3]) }, Rc::new(NoDisk)).unwrap();
+    for &is_promise_brief in are_brief {
+        let inner = eraftpb::Message {
+            msg_type: MessageType::MsgHeartbeat,
+            from: 1,
+            to: 2,
+            term: 1,
+            ..Default::default()
+        };
+        raft.step(Message { is_promise_brief, ..Message::new(inner) });
+    }
+    let has_ended = |_: &usize| {
+        raft.report_gone(1);
+        raft.tick(1, false);
+        !raft.has_recent_leader()
+    };
+    (1..).find(has_ended).unwrap()
+}
+
+#[test]
+fn the_follower_of_a_crashed_leader_keeps_its_promise_and_waits_no_longer() {
+    assert_eq!(loyal_ticks(false, &[true]), BRIEF_PROMISE_TICKS);
+    assert_eq!(loyal_ticks(false, &[true, false]), ELECTION_TICKS_MIN);
+}
+
+#[test]
+fn no_later_message_shortens_a_promise() {
+    assert_eq!(loyal_ticks(false, &[false, true]), ELECTION_TICKS_MIN);
+}
+
+#[test]
+fn a_restarted_voter_keeps_the_longest_promise() {
+    assert_eq!(loyal_ticks(true, &[true]), ELECTION_TICKS_MIN);
+}

@@ -101,8 +101,14 @@ impl Raft {
         // at once.
         self.silent_ticks = self.silent_ticks.saturating_sub(ticks as usize);
         self.is_waiting = false;
+        if !self.is_leader() {
+            self.rest_as_follower(ticks, is_beat);
+        } else if self.rest_as_leader(is_beat) {
+            return;
+        }
         if self.is_replaying || !self.may_lead {
-            return self.tick_without_campaign(ticks);
+            self.tick_without_campaign(ticks);
+            return self.age_promises(ticks);
         }
         if !self.is_leader() {
             self.recently_active.clear();
@@ -123,6 +129,8 @@ impl Raft {
                 self.engine.msgs.truncate(said);
             }
         }
+        // This comes after the timer has counted the same ticks, or they would count twice.
+        self.age_promises(ticks);
         if is_beat && self.installing.is_none() {
             self.engine.ping();
         }

@@ -145,6 +145,7 @@ impl Reads {
             && let Some(round) = self.issue(now.boot_us)
         {
             cx.counters.read_rounds += 1;
+            cx.issue_round(now.boot_us);
             cx.raft.read_index(round);
         }
     }

@@ -1,22 +1,53 @@
 //! Handles the frames of other nodes, and the news that a link to one of them is up or down.
 
-use super::Core;
 use super::commands::read_index_request;
 use super::meta::clocks::handle_clock_request;
 use super::rounds::prefetch_group;
+use super::{Core, level10};
 use crate::clock::Now;
 use crate::shard::raft::Message;
 use crate::worker::meta_vote::MetaVote;
+use crate::worker::worker_of;
 use ringfort_ring::NodeId;
 use ringfort_wire::frame::{Reader, WireError};
 use ringfort_wire::leads::Leads;
 use ringfort_wire::usage::Usage;
-use ringfort_wire::{FrameKind, GroupId};
+use ringfort_wire::{ClusterMap, FrameKind, GroupId};
 
 impl Core {
+    /// Asks for the links that this worker needs under `map`. Those between followers must be open before an election.
+    pub(super) fn want_links(&mut self, map: &ClusterMap) {
+        let cx = &mut self.cx;
+        let (own, worker) = (&cx.options.node, cx.options.worker);
+        let members = map.nodes.iter().map(|node| &node.id).collect();
+        cx.ports.peers.forget_others(&members);
+        let has_replica = |(id, group): &(GroupId, &ringfort_wire::map::MapGroup)| {
+            worker_of(*id, cx.shared.workers) == worker && group.peers().any(|replica| replica.node == *own)
+        };
+        for (id, group) in map.all_groups().filter(has_replica) {
+            for replica in group.peers().filter(|replica| replica.node != *own) {
+                cx.ports.peers.want(&replica.node, id.partition().map_or(0, |partition| partition.0));
+            }
+        }
+        if !map.has_pulse() {
+            level10::want_links(cx, map);
+        } else if worker == 0 {
+            let keepers = map.keepers();
+            let pulsed = if keepers.contains(&own) { members } else { keepers };
+            pulsed.into_iter().filter(|node| *node != own).for_each(|node| cx.ports.peers.want(node, 0));
+        }
+    }
+
+    /// Takes the links that the shell must keep open from now on, by node and worker.
+    #[inline]
+    pub(crate) fn take_unopened_links(&mut self) -> Vec<(NodeId, u16)> {
+        self.cx.ports.peers.take_unopened()
+    }
+
     /// Records that a node is reachable, has `workers` workers, and knows feature levels up to `level`.
     pub fn peer_up(&mut self, node: NodeId, workers: u16, level: u16) {
         self.cx.time.mark_active();
+        self.meta.pulse_link_up(&node);
         self.cx.ports.peers.mark_linked(node, workers, level);
         self.meta.ask_for_clocks_soon();
         // The node may have missed announcements while it was unreachable.
@@ -32,10 +63,17 @@ impl Core {
         // Only worker 0 exists on every node, so only its link shows that the node itself is gone.
         if worker == 0 {
             self.cx.shared.leaders.forget(node);
+            self.meta.pulse_link_down(node);
         }
         for group in self.cx.groups.iter_mut() {
             group.unreachable(node);
         }
+        self.vouch_for_groups();
+    }
+
+    /// Records that nothing listens at the address of a node, so that the groups which it has led elect sooner.
+    pub fn peer_refuses(&mut self, node: &NodeId) {
+        self.cx.groups.iter_mut().for_each(|group| group.gone(node));
     }
 
     /// Handles a frame from a worker of another node.
@@ -56,6 +94,11 @@ impl Core {
                 &mut self.cx.groups,
                 &mut self.cx.run_queue,
             ),
+            FrameKind::Pulse | FrameKind::BoardNews => {
+                self.meta.handle_pulse_frame(&mut self.cx, kind, body, now)?;
+                self.follow_verdicts();
+                Ok(())
+            }
             FrameKind::MetaReport => self.meta.meta_report(&mut self.cx, body),
             FrameKind::Leads => {
                 Leads::decode(body).map(|leads| self.cx.shared.leaders.receive(&leads, Leads::splits(body)))

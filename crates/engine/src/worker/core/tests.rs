@@ -14,6 +14,7 @@ mod local_reads;
 mod many;
 mod raise;
 mod replay;
+mod rest;
 mod scans;
 mod settings_report;
 mod slow_nodes;
@@ -79,7 +80,9 @@ fn start_adjusted(
 ) -> Core {
     let node = NodeId(format!("n{n}"));
     let store_id = map.node(&node).unwrap().store_id;
-    let shared = Arc::new(Shared::new(node, store_id, 1, 1, 7000, 10));
+    thread_local!(static RESTARTS: std::cell::Cell<u128> = const { std::cell::Cell::new(0) });
+    let run = if has_run { 2 + RESTARTS.replace(RESTARTS.get() + 1) } else { 1 };
+    let shared = Arc::new(Shared::new(node, store_id, 1, run, 7000, 10));
     shared.set_map(map);
     let mut options = options_of(n, has_run);
     adjust(&mut options);

@@ -11,6 +11,7 @@ use crate::shard::fitness::Fitness;
 use crate::shard::raft::TICK_MS;
 use crate::shard::scripts::ScriptSettings;
 use crate::shard::{Group, memory};
+use ringfort_wire::GroupId;
 
 /// Ticks between two campaigns of the first leader of a new group (30 ms).
 const FIRST_CAMPAIGN_TICKS: u64 = 30 / TICK_MS;
@@ -18,6 +19,9 @@ const FIRST_CAMPAIGN_TICKS: u64 = 30 / TICK_MS;
 const EXPIRE_TICKS: u64 = 100 / TICK_MS;
 /// Ticks between two searches for clients that have waited too long (200 ms).
 const OVERDUE_TICKS: u64 = 200 / TICK_MS;
+/// Most nodes of a cluster whose leaders renew their leases before a read needs them. A larger one has so many partitions that
+/// the renewals would outnumber the reads.
+const RENEWING_NODES_MAX: usize = 8;
 
 impl Core {
     /// Counts the ticks that have elapsed, and returns whether there were any. Call it at [`Self::next_tick_us`],
@@ -39,17 +43,25 @@ impl Core {
         if !self.cx.time.is_about_to_idle() {
             return;
         }
-        let is_moving = self.cx.ports.map.as_ref().is_none_or(|map| map.change.is_some());
-        let is_active = is_moving
+        let is_active = self.cx.ports.map.is_none()
+            || self.has_moving_group()
             || self.replicas.are_changing(&self.cx)
             || self.storage.is_busy()
-            || self.health.needs_ticks()
             || self.has_background_work()
             || self.commands.has_waiting_clients(&self.cx)
             || !self.cx.groups.iter().all(Group::is_quiescent);
         if is_active {
             self.cx.time.mark_active();
         }
+    }
+
+    /// Whether the map moves a replica of one of this worker's groups.
+    pub(super) fn has_moving_group(&self) -> bool {
+        let Some(map) = self.cx.ports.map.as_ref().filter(|map| map.change.is_some()) else { return false };
+        // The meta group decides all moves.
+        let is_moving =
+            |id: GroupId| id == GroupId::META || map.group(id).is_some_and(|group| group.is_changing());
+        self.cx.groups.iter().any(|group| is_moving(group.id()))
     }
 
     /// Advances the worker by `ticks` ticks, and does the periodic work that is due.
@@ -63,6 +75,11 @@ impl Core {
         self.cx.time.advance(ticks);
         self.commands.renew_libraries_allowance();
         let is_beat = self.cx.time.is_beat();
+        let is_report_due = self.cx.time.is_report_due();
+        self.meta.tick_pulse(&mut self.cx, ticks, is_report_due, now);
+        if !self.follow_verdicts() && is_beat {
+            self.vouch_for_groups();
+        }
         let by_clock = self.meta.tick_clocks(&mut self.cx, now);
         if self.meta.tick_leases(&mut self.cx, &self.storage, now) {
             self.cx.time.mark_active();
@@ -108,7 +125,7 @@ impl Core {
         if is_moving || publishes {
             self.replicas.reconcile(&mut self.cx, &mut self.meta, &mut self.feeds);
         }
-        if self.cx.time.is_work_report_due() {
+        if is_report_due {
             self.rounds.report_working(&mut self.cx);
         }
         if self.cx.time.is_every(PUBLISH_TICKS) {
@@ -143,13 +160,18 @@ impl Core {
         let scripts = limit.and_then(|_| self.cx.view.cluster_map()).map(|map| ScriptSettings::of(map));
         let write_refusal = self.storage.is_disk_full().then_some(DISK_FULL);
         let is_recovering = fitness == Fitness::Slow && self.cx.shared.health.is_recovering();
+        let is_slow_beat = self.cx.time.is_every(self.cx.options.limits.slow_beat_ticks);
+        let renews_ahead = self.cx.ports.map.as_ref().is_none_or(|map| map.nodes.len() <= RENEWING_NODES_MAX);
         for group in self.cx.groups.iter_mut() {
+            if is_slow_beat {
+                group.raft_mut().repeat_heartbeats();
+            }
             group.set_fitness(fitness);
             group.set_recovering(is_recovering);
             group.refuse_tried_writes(write_refusal);
             let mut is_busy = group.tick(ticks, is_beat, &mut self.cx.ports);
             is_busy |= group.age_acceptance(ticks, now);
-            is_busy |= is_beat && group.keep_lease(now);
+            is_busy |= is_beat && renews_ahead && group.keep_lease(now);
             if self.cx.time.is_every(FIRST_CAMPAIGN_TICKS) && group.awaits_first_leader() {
                 // The links of a new cluster come up one by one, and nobody else leads yet, so campaign again soon.
                 group.raft_mut().campaign();

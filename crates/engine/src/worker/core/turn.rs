@@ -80,8 +80,16 @@ impl Core {
         }
         self.cx.view.refresh();
         if self.cx.ports.map.as_ref().map_or(0, |m| m.epoch) != self.cx.view.epoch() {
-            self.cx.time.mark_active();
+            let is_moving = |core: &Self| core.cx.ports.map.as_ref().is_some_and(|map| map.change.is_some());
+            let was_moving = is_moving(self);
             self.follow_map()?;
+            // Each step of a move is a new map, which concerns few workers.
+            if !(was_moving && is_moving(self))
+                || self.has_moving_group()
+                || self.replicas.are_changing(&self.cx)
+            {
+                self.cx.time.mark_active();
+            }
         }
         self.continue_split()
     }

@@ -1,7 +1,7 @@
 //! The frames that a worker has yet to send to other nodes.
 
 use super::{LINK_BYTES_KEPT, worker_of};
-use ringfort_ordered::OrderedMap;
+use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use ringfort_wire::{FrameKind, GroupId, frame};
 
@@ -14,11 +14,39 @@ pub(crate) const PEER_BYTES_MAX: usize = 64 << 20;
 pub(in crate::worker) struct Peers {
     worker: u16,
     nodes: OrderedMap<NodeId, Peer>,
+    /// The links that the shell has yet to open, by node and worker.
+    unopened: Vec<(NodeId, u16)>,
 }
 
 impl Peers {
     pub(super) fn new(worker: u16) -> Self {
-        Self { worker, nodes: OrderedMap::new() }
+        Self { worker, nodes: OrderedMap::new(), unopened: Vec::new() }
+    }
+
+    /// Has the link opened to the worker of `node` whose number is `number` modulo its workers, before a message needs it.
+    pub(in crate::worker) fn want(&mut self, node: &NodeId, number: u16) {
+        let peer = self.nodes.entry(node.clone()).or_default();
+        // The link to worker 0 tells how many workers there are.
+        if peer.wanted.is_empty() {
+            self.unopened.push((node.clone(), 0));
+        }
+        if peer.wanted.insert(number) && peer.workers != 0 {
+            self.unopened.push((node.clone(), number % peer.workers));
+        }
+    }
+
+    /// Takes the links that must be open from now on. Some may be open already.
+    #[inline]
+    pub(in crate::worker) fn take_unopened(&mut self) -> Vec<(NodeId, u16)> {
+        std::mem::take(&mut self.unopened)
+    }
+
+    /// Forgets the links to the nodes that have left, which may be added again.
+    pub(in crate::worker) fn forget_others(&mut self, members: &OrderedSet<&NodeId>) {
+        self.nodes
+            .iter_mut()
+            .filter(|(node, _)| !members.contains(node))
+            .for_each(|(_, peer)| peer.wanted.clear());
     }
 
     #[inline]
@@ -33,8 +61,11 @@ impl Peers {
 
     /// Records that a node is reachable, has `workers` workers, and knows feature levels up to `level`.
     pub(in crate::worker) fn mark_linked(&mut self, node: NodeId, workers: u16, level: u16) {
-        let peer = self.nodes.entry(node).or_default();
-        (peer.workers, peer.level) = (workers.max(1), level);
+        let peer = self.nodes.entry(node.clone()).or_default();
+        if std::mem::replace(&mut peer.workers, workers.max(1)) != peer.workers {
+            self.unopened.extend(peer.wanted.iter().map(|number| (node.clone(), number % peer.workers)));
+        }
+        peer.level = level;
     }
 
     /// The newest feature level that a node knows; `None` while it is not linked.
@@ -108,6 +139,7 @@ impl Peers {
 
     /// Sends a report to a member of the meta group.
     pub(in crate::worker) fn send_meta(&mut self, to: &NodeId, body: &[u8]) {
+        self.want(to, 0);
         let peer = self.nodes.entry(to.clone()).or_default();
         peer.is_urgent = true;
         let buffer = peer.buffer(worker_of(GroupId::META, 1));
@@ -124,6 +156,8 @@ pub(super) struct Peer {
     workers: u16,
     /// The newest feature level that the node knows; 0 while it is not linked.
     level: u16,
+    /// The numbers that were passed to [`Peers::want`].
+    wanted: OrderedSet<u16>,
     /// Raft frames for each of the node's workers. The buffers are reused across turns.
     buffers: Vec<Vec<u8>>,
     /// Whether the buffers hold anything but answers to heartbeats.

@@ -24,6 +24,8 @@ pub(in crate::worker) struct Published {
     pub(super) digests: Mutex<Vec<(GroupId, u64, u64)>>,
     /// The share of a CPU that the worker used in the last minute.
     pub(in crate::worker) busy_percent: AtomicU8,
+    /// The time of the worker's last tick, µs.
+    pub(in crate::worker) ticked_us: AtomicU64,
     /// The commands that the worker's proxy has answered.
     pub(in crate::worker) port_commands: AtomicU64,
     /// The epoch of the last request for `fsync` for which the worker has synced its log.

@@ -25,13 +25,11 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 const META_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Shell {
-    /// Opens a link to worker 0 of every other node that has none. Its handshake triggers the links to the node's other
-    /// workers.
+    /// Opens the links that the core has begun to need.
+    #[inline]
     pub(super) fn follow_peers(self: &Rc<Self>) {
-        let Some(map) = self.shared.map() else { return };
-        for node in map.nodes.iter().filter(|n| n.id != self.node) {
-            self.open_peer(&node.id, 0);
-        }
+        let unopened = self.core.borrow_mut().take_unopened_links();
+        unopened.iter().for_each(|(node, worker)| self.open_peer(node, *worker));
     }
 
     /// Opens the link to one worker of a peer, unless it exists. It is kept for as long as the peer is a member.
@@ -57,13 +55,14 @@ impl Shell {
         self.peers.borrow_mut().remove(&(node, worker));
     }
 
-    /// Sends Raft messages. They are dropped if the peer is not reading, and Raft then resends them.
-    pub(super) fn send_to_peer(&self, node: &NodeId, worker: u16, bytes: &[u8]) {
+    /// Sends Raft messages. They are dropped if the link has yet to open or the peer is not reading, and are then resent.
+    pub(super) fn send_to_peer(self: &Rc<Self>, node: &NodeId, worker: u16, bytes: &[u8]) {
         if let Some(link) = self.peers.borrow().get(&(node.clone(), worker)) {
-            link.send_or_drop(bytes, self.peer_bytes_max, |stream| {
+            return link.send_or_drop(bytes, self.peer_bytes_max, |stream| {
                 failpoint::torn(Point::PeerSendTorn, bytes, |bytes| stream.try_write(bytes))
             });
         }
+        self.open_peer(node, worker);
     }
 
     /// Like [`Self::connect`], for a link that must notice a peer that vanishes without closing the connection.
@@ -217,12 +216,15 @@ impl LinkHandler for PeerHandler<'_> {
     async fn connect(&mut self) -> io::Result<(Link, HelloAck)> {
         let began_us = SystemClock.now().boot_us;
         let connected = self.shell.connect_long_lived(self.node, Channel::Raft, self.worker).await;
-        // This link carries the node's heartbeats, so it notices a cut even in an idle cluster.
+        // This link carries the node's pulses or heartbeats, so it notices a cut even in an idle cluster.
         if self.shell.worker == 0 && self.worker == 0 {
             self.record_attempt(began_us, connected.as_ref().err());
         }
         match &connected {
             Ok(_) => self.refusals = Refusals::default(),
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                self.shell.core.borrow_mut().peer_refuses(self.node);
+            }
             Err(error) => {
                 if peer::is_refusal(error)
                     && self.refusals.record(error.to_string(), SystemClock.now().boot_us)
@@ -238,9 +240,6 @@ impl LinkHandler for PeerHandler<'_> {
         failpoint::pass(Point::PeerConnected);
         self.shell.core.borrow_mut().peer_up(self.node.clone(), ack.workers, ack.feature_level);
         self.shell.inbox.turns.request();
-        for worker in 1..ack.workers {
-            self.shell.open_peer(self.node, worker);
-        }
         ringfort_net::event!(DEBUG, peer = %self.node, worker = self.worker, "linked to peer");
         Some(())
     }

@@ -1,23 +1,24 @@
 //! Notices that another node is lost or back, and learns what keeps it from leading.
 //!
 //! Raft's links cannot tell: two followers exchange nothing, and a planned stop closes a link as a crash does. So each node
-//! subscribes to the *condition* of every other, which is a few words such as `is stopping`, and empty for a fit node.
+//! posts its *condition*, which is a few words such as `is stopping`, and empty for a fit node. While the boards do not vouch for
+//! a node, the others subscribe to that directly. Only the failure of such a link makes it lost.
 
 use super::now_ms;
 use crate::node::control::Control;
+use crate::node::direct_link::{DirectLink, Role};
 use ringfort_net::link::Link;
-use ringfort_net::system::spawn_local;
 use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use ringfort_session::{Event, EventKind};
 use ringfort_wire::hello::HelloAck;
+use ringfort_wire::pulse::Topic;
 use ringfort_wire::{ClusterMap, FrameKind, frame};
 use std::cell::RefCell;
 use std::convert::Infallible;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 /// Time between two reports of the condition.
@@ -35,9 +36,9 @@ const EXPLAINS_FOR: Duration = Duration::from_secs(3);
 const STOPPING: &str = "is stopping";
 const LOST: &str = "is lost";
 
-/// The other members, each with the task that listens to it.
+/// The other members, as far as they have joined.
 #[derive(Default)]
-pub(super) struct Peers(OrderedMap<NodeId, (Rc<RefCell<Peer>>, JoinHandle<()>)>);
+pub(super) struct Peers(OrderedMap<NodeId, (Rc<RefCell<Peer>>, DirectLink)>);
 
 #[derive(Default)]
 struct Peer {
@@ -46,19 +47,34 @@ struct Peer {
     reported: Option<Instant>,
     /// The last problem that has ended, and when.
     past_problem: Option<(String, Instant)>,
+    /// The run and the version of the last note about its folder.
+    folder_note: (u64, u64),
 }
 
 impl Peers {
-    /// Listens to the other members of `map` from now on, as far as they have joined.
-    pub(super) fn follow(&mut self, map: &ClusterMap, control: &Rc<Control>) {
-        self.0.extract_if(.., |node, _| map.node(node).is_none()).for_each(|(_, (_, task))| task.abort());
-        for node in
-            map.nodes.iter().filter(|node| node.store_id != 0 && node.id != control.node).map(|node| &node.id)
-        {
-            self.0.entry(node.clone()).or_insert_with(|| {
-                let peer = Rc::default();
-                (Rc::clone(&peer), spawn_local(listen(Rc::clone(control), node.clone(), peer)))
-            });
+    /// Follows the members of a new map.
+    pub(super) fn follow(&mut self, map: &ClusterMap, own: &NodeId) {
+        self.0.retain(|node, _| map.node(node).is_some());
+        for node in map.nodes.iter().filter(|node| node.store_id != 0 && node.id != *own) {
+            self.0.entry(node.id.clone()).or_default();
+        }
+    }
+
+    /// Takes the reports of the members that the boards vouch for, and listens to the others.
+    pub(super) fn read_notes(&mut self, map: &ClusterMap, control: &Rc<Control>) {
+        let (role, all) = (Role::of(&control.shared, map), control.shared.pulse.heard());
+        for (node, (peer, link)) in &mut self.0 {
+            let listen = || listen(Rc::clone(control), node.clone(), Rc::clone(peer));
+            let Some(heard) = link.follow(role, all.get(node), SILENCE_MAX, listen) else { continue };
+            let mut peer = peer.borrow_mut();
+            if let Some(note) = heard.note(Topic::Condition) {
+                peer.handle_report(node, &String::from_utf8_lossy(&note.body));
+            }
+            if let Some(note) = heard.note(Topic::Folder)
+                && std::mem::replace(&mut peer.folder_note, (heard.run(), note.version)) != peer.folder_note
+            {
+                control.receive_folder_note(&note.body);
+            }
         }
     }
 
@@ -94,10 +110,10 @@ impl Peers {
 impl Peer {
     fn handle_report(&mut self, node: &NodeId, condition: &str) {
         self.reported = Some(Instant::now());
-        let before = self.condition.replace(condition.to_owned()).unwrap_or_default();
-        if before == condition {
+        if self.condition.as_deref() == Some(condition) {
             return;
         }
+        let before = self.condition.replace(condition.to_owned()).unwrap_or_default();
         if condition == STOPPING {
             planned_stop(node).record();
         } else if before == LOST || before == STOPPING {
@@ -129,7 +145,8 @@ pub(super) fn planned_stop(node: &NodeId) -> Event {
 }
 
 async fn listen(control: Rc<Control>, node: NodeId, peer: Rc<RefCell<Peer>>) {
-    let mut failed_ms = now_ms();
+    let silence = peer.borrow().reported.map_or(Duration::ZERO, |reported| reported.elapsed());
+    let mut failed_ms = now_ms().saturating_sub(silence.as_millis() as u64);
     while let Some(map) = control.shared.map() {
         // A failed link alone proves nothing, because this process may have been paused. A new one must fail too.
         match control.connect(&map, &node).await {
@@ -181,6 +198,11 @@ impl Control {
             let _ =
                 timeout(Duration::from_millis(REPORT_MS - now_ms() % REPORT_MS), is_stopping.changed()).await;
         }
+    }
+
+    /// Posts this node's condition for the pulse.
+    pub(super) fn post_condition(&self) {
+        self.shared.pulse.post(Topic::Condition, self.condition().as_bytes());
     }
 
     fn condition(&self) -> String {

@@ -1,27 +1,29 @@
-//! Asks the other nodes with a Sentinel port whether their proxies are ready.
+//! Learns whether the proxies of the other nodes with a Sentinel port are ready, from their notes or by asking them.
 //!
 //! Announcements show only that leaders are alive, and a node that is named as a replica may lead nothing.
 
 use super::addresses::Table;
 use super::masters::Readiness;
 use crate::node::control::Control;
-use ringfort_net::system::spawn_local;
+use crate::node::direct_link::{DirectLink, Role};
 use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
-use ringfort_wire::{FrameKind, frame};
+use ringfort_wire::pulse::Topic;
+use ringfort_wire::{ClusterMap, FrameKind, frame};
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 /// Pause between two questions to a node.
 const QUERY_PAUSE: Duration = Duration::from_millis(300);
+/// How long the boards may doubt a node before it is asked. With the timeout of the handshake, that makes about [`DOWN_AFTER`].
+const PATIENCE: Duration = Duration::from_millis(750);
 /// A node that takes longer for an answer counts as down.
 pub(super) const DOWN_AFTER: Duration = Duration::from_secs(2);
 
-/// The nodes that are being asked.
+/// The nodes that are being watched.
 #[derive(Default)]
 pub(super) struct Peers(OrderedMap<NodeId, Peer>);
 
@@ -34,27 +36,53 @@ struct Answer {
 
 const DOWN: Answer = Answer { readiness: Readiness::Down, count: None };
 
-struct Peer {
-    answer: Rc<Cell<Answer>>,
-    task: JoinHandle<()>,
-}
-
-impl Drop for Peer {
-    fn drop(&mut self) {
-        self.task.abort();
+impl Answer {
+    /// Reads what [`Control::proxy_readiness`] returns.
+    fn decode(bytes: &[u8]) -> Self {
+        let count = bytes.get(1..).and_then(|count| count.try_into().ok()).map(u16::from_le_bytes);
+        match bytes.first() {
+            Some(1) => Self { readiness: Readiness::Fit, count },
+            Some(2) => Self { readiness: Readiness::Slow, count },
+            _ => DOWN,
+        }
     }
 }
 
+impl Control {
+    /// Whether this node's proxy is down (0), ready (1) or slow (2), and then how many partitions it reaches.
+    pub(in crate::node) fn proxy_readiness(&self) -> [u8; 3] {
+        let is_ready = self.metrics.proxy_not_ready().is_none();
+        let is_slow = is_ready && self.shared.health.slow_reason().is_some();
+        let [low, high] = super::reached_partitions(&self.shared).to_le_bytes();
+        [if is_slow { 2 } else { is_ready.into() }, low, high]
+    }
+
+    /// Posts that for the pulse, and returns what the other nodes make of it.
+    pub(super) fn post_readiness(&self) -> (Readiness, Option<u16>) {
+        let note = self.proxy_readiness();
+        self.shared.pulse.post(Topic::ProxyPort, &note);
+        let Answer { readiness, count } = Answer::decode(&note);
+        (readiness, count)
+    }
+}
+
+struct Peer {
+    answer: Rc<Cell<Answer>>,
+    link: DirectLink,
+}
+
 impl Peers {
-    /// Asks exactly the nodes of `table` from now on.
-    pub(super) fn follow(&mut self, table: &Table, control: &Rc<Control>) {
+    /// Watches exactly the nodes of `table`, and takes their latest notes.
+    pub(super) fn follow(&mut self, table: &Table, map: &ClusterMap, control: &Rc<Control>) {
         self.0.retain(|node, _| table.contains_key(node));
+        let (role, all) = (Role::of(&control.shared, map), control.shared.pulse.heard());
         for node in table.keys() {
-            self.0.entry(node.clone()).or_insert_with(|| {
-                let answer = Rc::new(Cell::new(DOWN));
-                let task = spawn_local(watch(Rc::clone(control), node.clone(), Rc::clone(&answer)));
-                Peer { answer, task }
-            });
+            let new = || Peer { answer: Rc::new(Cell::new(DOWN)), link: DirectLink::default() };
+            let Peer { answer, link } = self.0.entry(node.clone()).or_insert_with(new);
+            let watch = || watch(Rc::clone(control), node.clone(), Rc::clone(answer));
+            if let Some(heard) = link.follow(role, all.get(node), PATIENCE, watch) {
+                answer.set(heard.note(Topic::ProxyPort).map_or(DOWN, |note| Answer::decode(&note.body)));
+            }
         }
     }
 
@@ -84,13 +112,7 @@ async fn keep_asking(control: &Control, node: &NodeId, answer: &Cell<Answer>) ->
         frame::put(&mut bytes, FrameKind::ProxyReady, |body| body.push(1));
         link.write_all(&bytes).await.ok()?;
         let kind = timeout(DOWN_AFTER, link.read_frame(&mut bytes)).await.ok()?.ok()?;
-        let (state, count) = bytes.split_first()?;
-        let count = count.try_into().ok().map(u16::from_le_bytes);
-        answer.set(match (kind, state) {
-            (FrameKind::ProxyReady, 1) => Answer { readiness: Readiness::Fit, count },
-            (FrameKind::ProxyReady, 2) => Answer { readiness: Readiness::Slow, count },
-            _ => DOWN,
-        });
+        answer.set(if kind == FrameKind::ProxyReady { Answer::decode(&bytes) } else { DOWN });
         sleep(QUERY_PAUSE).await;
     }
 }

@@ -3,6 +3,7 @@
 //! A partition without a leader is missing everywhere, and so counts against no node.
 
 use ringfort_engine::worker::Shared;
+use ringfort_engine::worker::pulse::HeardNode;
 use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 
@@ -10,10 +11,14 @@ use ringfort_ring::NodeId;
 const BEHIND_US: u64 = 3_000_000;
 
 /// The number of partitions whose leader this node knows and can reach.
-pub(in crate::node) fn reached_partitions(shared: &Shared) -> u16 {
+pub(super) fn reached_partitions(shared: &Shared) -> u16 {
     let (Some(map), unreached) = (shared.map(), shared.unreached.all()) else { return 0 };
     let leaders = map.partitions.iter().filter_map(|partition| shared.leaders.of(partition, &map));
-    leaders.filter(|leader| !unreached.contains(leader)).count() as u16
+    let leaders: Vec<_> = leaders.filter(|leader| !unreached.contains(leader)).collect();
+    // A leader may be known only through a third node.
+    let heard = shared.pulse.heard();
+    leaders.into_iter().filter(|leader| !heard.get(*leader).is_some_and(HeardNode::is_missed_here)).count()
+        as u16
 }
 
 /// For each node that is behind, since when, and the best count at that time.

@@ -9,7 +9,8 @@ use crate::worker::ports::WorkerMessage;
 impl Core {
     /// Handles a message from another worker of this node.
     pub fn worker_message(&mut self, message: WorkerMessage, now: Now) {
-        if !matches!(&message, WorkerMessage::Batch(batch) if batch.is_quiet()) {
+        let is_quiet = matches!(&message, WorkerMessage::Batch(batch) if batch.is_quiet());
+        if !is_quiet && !matches!(message, WorkerMessage::Verdicts) {
             self.cx.time.mark_active();
         }
         match message {
@@ -25,6 +26,8 @@ impl Core {
                 self.cx.ports.client_reply(client, ticket, &reply)
             }
             WorkerMessage::Meta(body) => self.meta.propose_meta_write(&mut self.cx, &body),
+            WorkerMessage::Posted => {}
+            WorkerMessage::Verdicts => _ = self.follow_verdicts(),
             WorkerMessage::GatherReply { gather, reply } => self.cx.ports.gather_reply(gather, &reply),
         }
     }

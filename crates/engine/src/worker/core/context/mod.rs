@@ -10,6 +10,7 @@ pub(super) mod time;
 use crate::log::stored_id;
 use crate::shard::reads::ExecutedReads;
 use crate::worker::ports::PortTable;
+use crate::worker::pulse::HeardNode;
 use crate::worker::shared::View;
 use crate::worker::status::WorkerStatus;
 use crate::worker::{Shared, WorkerOptions};
@@ -31,6 +32,8 @@ pub(super) struct Context {
     /// The number of splits that led to the worker's count of partitions.
     pub(super) splits: u8,
     pub(super) time: Time,
+    /// The count of the boards' verdicts that the replicas know.
+    pub(super) verdicts: u64,
     pub(super) groups: Groups,
     pub(super) run_queue: RunQueue,
     /// The reads of this turn whose replies wait for the next reading of the clock.
@@ -56,6 +59,7 @@ impl Context {
             view: View::of_worker(Arc::clone(&shared), map),
             splits: map.splits(),
             time: Time::default(),
+            verdicts: 0,
             groups: Groups::default(),
             run_queue: RunQueue::new(usize::from(map.partitions.get()) + 1),
             executed: ExecutedReads::default(),
@@ -77,7 +81,9 @@ impl Context {
 
     /// Number of workers of a node, or 1 while that is unknown.
     pub(super) fn peer_workers(&self, node: &NodeId) -> u16 {
-        self.ports.peers.workers(node).max(1)
+        let heard = || self.shared.pulse.heard().get(node).map(HeardNode::workers);
+        let peers = &self.ports.peers;
+        peers.linked_workers(node).or_else(heard).unwrap_or_else(|| peers.workers(node)).max(1)
     }
 
     /// Tells the node whether its replica of a partition is loading.

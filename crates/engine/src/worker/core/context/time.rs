@@ -10,12 +10,13 @@
 //!   message is handled (see `Core::handle_peer_frame`), so a voter that has just heard from its leader supports it
 //!   for as long as the lease assumes ([`crate::shard::lease`]).
 //! - Ticks never burst: after a stall, no more are counted than the worker meant to sleep through.
-//! - Heartbeats, work reports and BUSY replies keep to the clock even then, because their recipients' timeouts do.
+//! - Heartbeats, pulses, work reports and BUSY replies keep to the clock even then, because their recipients' timeouts do.
 //! - A worker is idle only while all its replicas are [quiescent](crate::shard::Group::is_quiescent). A follower that misses its
 //!   leader counts every tick, so idling does not delay elections.
 
 use crate::clock::Now;
 use crate::shard::raft::{ELECTION_TICKS_MIN, HEARTBEAT_TICKS, TICK_MS};
+use crate::worker::pulse::PULSE_TICKS;
 
 /// Ticks between two wake-ups, and so two heartbeats, of an idle worker (100 ms).
 const IDLE_TICKS: u64 = 2 * HEARTBEAT_TICKS as u64;
@@ -24,8 +25,6 @@ const _: () = assert!(2 * IDLE_TICKS < ELECTION_TICKS_MIN as u64, "an answer tha
 const ACTIVE_TICKS: u64 = 200 / TICK_MS;
 /// For this many ticks before it would become idle, a worker checks for ongoing work.
 const NOTICE_TICKS: u64 = 5;
-/// Ticks between two work reports (100 ms).
-const WORK_REPORT_TICKS: u64 = 100 / TICK_MS;
 pub(crate) const TICK_US: u64 = TICK_MS * 1000;
 const IDLE_MS: u64 = IDLE_TICKS * TICK_MS;
 
@@ -44,6 +43,8 @@ pub(crate) struct Time {
     promised: u64,
     /// Tick at which the worker becomes idle.
     idle_at: u64,
+    /// Tick up to which even an idle worker wakes for every tick.
+    watchful_until: u64,
     /// Tick from which the wake-ups are aligned again.
     align_at: u64,
     /// Whether heartbeats have become due since messages were last sent.
@@ -110,7 +111,7 @@ impl Time {
     /// agree then wake together, and their messages find each other awake. This may delay ticks, but never advances
     /// them.
     fn align_idle_wakes(&mut self, now: Now) {
-        if !self.is_idle() || !self.ticks.is_multiple_of(IDLE_TICKS) || self.ticks < self.align_at {
+        if !self.sleeps() || !self.ticks.is_multiple_of(IDLE_TICKS) || self.ticks < self.align_at {
             return;
         }
         // Limit how often this happens, however the wall clock jumps.
@@ -148,7 +149,17 @@ impl Time {
     /// Ticks until the next wake-up: 1, or for an idle worker the ticks until its next heartbeats.
     #[inline]
     fn stride(&self) -> u64 {
-        if self.is_idle() { IDLE_TICKS - self.ticks % IDLE_TICKS } else { 1 }
+        if self.sleeps() { IDLE_TICKS - self.ticks % IDLE_TICKS } else { 1 }
+    }
+
+    #[inline]
+    fn sleeps(&self) -> bool {
+        self.is_idle() && self.watchful_until <= self.ticks
+    }
+
+    /// Makes the worker wake for every tick of the next 200 ms. Unlike an active one, it sends no more for that.
+    pub(crate) fn count_every_tick(&mut self) {
+        self.watchful_until = self.ticks + ACTIVE_TICKS;
     }
 
     #[inline]
@@ -171,9 +182,9 @@ impl Time {
         is_beat
     }
 
-    /// Whether the proxies are told in this tick which of their requests are still being worked on.
-    pub(crate) fn is_work_report_due(&mut self) -> bool {
-        is_due(self.ticks, &mut self.since_report, WORK_REPORT_TICKS)
+    /// Whether the pulse is sent in this tick, and the proxies are told which of their requests are still being worked on.
+    pub(crate) fn is_report_due(&mut self) -> bool {
+        is_due(self.ticks, &mut self.since_report, PULSE_TICKS)
     }
 
     /// Whether answers to heartbeats are held back until this worker's own next heartbeats.

@@ -56,7 +56,7 @@ impl LostTime {
         self.reason
     }
 
-    pub(super) fn is_losing(&self) -> bool {
+    fn is_losing(&self) -> bool {
         self.losing_ticks > 0
     }
 
@@ -70,14 +70,19 @@ impl LostTime {
         self.losing_ticks > NOTICE_TICKS
     }
 
-    /// Judges the losses. Call it at every tick.
-    pub(super) fn update(&mut self, now_us: u64) {
+    /// Judges the losses. Call it whenever `ticks` have been counted.
+    pub(super) fn update(&mut self, ticks: u64, now_us: u64) {
         while self.losses.front().is_some_and(|loss| loss.at_us + WINDOW_US < now_us) {
             self.losses.pop_front();
         }
         self.long_turns.retain(|(at_us, _)| now_us <= at_us + WINDOW_US);
         let lost_us: u64 = self.losses.iter().map(|loss| loss.us).sum();
-        self.losing_ticks = if lost_us >= LOSING_US { self.losing_ticks + 1 } else { 0 };
+        self.losing_ticks = match self.losing_ticks {
+            _ if lost_us < LOSING_US => 0,
+            // The ticks before the first loss do not count.
+            0 => 1,
+            before => before + ticks,
+        };
         if lost_us >= SLOW_US && self.keeps_losing() {
             self.become_slow(lost_us, now_us);
         }
@@ -127,10 +132,10 @@ mod tests {
             now_us += fit_s * 1_000_000;
             let stalled_us = now_us;
             lost.add(SlowReason::Cpu, SLOW_US, now_us);
-            (0..=NOTICE_TICKS).for_each(|_| lost.update(now_us));
+            (0..=NOTICE_TICKS).for_each(|_| lost.update(1, now_us));
             while lost.reason().is_some() {
                 now_us += 1_000_000;
-                lost.update(now_us);
+                lost.update(1, now_us);
             }
             (now_us - stalled_us) / 1_000_000
         });

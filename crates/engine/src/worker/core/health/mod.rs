@@ -80,11 +80,6 @@ impl Health {
         self.append_us += end_us.saturating_sub(start_us);
     }
 
-    /// Whether the worker must count every tick.
-    pub(super) fn needs_ticks(&self) -> bool {
-        self.lost.is_losing()
-    }
-
     /// The part of a tick's delay in which the worker has certainly used no CPU.
     fn idle_delay_us(&mut self, late_us: u64, now: Now) -> u64 {
         let Some(cpu_clock) = self.cpu_clock else { return 0 };
@@ -122,7 +117,7 @@ impl Health {
             }
             self.lost.add(SlowReason::Disk, disk.lost_us, now.boot_us);
             self.lost.add(SlowReason::Network, network_us, now.boot_us);
-            self.lost.update(now.boot_us);
+            self.lost.update(ticks, now.boot_us);
         }
         let (node, lost) = (&cx.shared.health, &self.lost);
         let report = WorkerHealth {

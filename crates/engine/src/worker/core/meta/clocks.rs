@@ -29,7 +29,7 @@ pub(super) struct Clocks {
 
 impl Clocks {
     pub(super) fn new(map: &ClusterMap, own: &NodeId) -> Self {
-        let time = ClusterTime::own(match other_members(map, own).next() {
+        let time = ClusterTime::own(match other_clocks(map, own).first() {
             Some(_) => Trust::Unknown,
             None => Trust::Agreed,
         });
@@ -80,19 +80,26 @@ impl Meta {
         Ok(())
     }
 
+    /// Each pulse asks one keeper for its clock. This asks all of them, when that is not enough.
     fn ask_for_clocks(&mut self, cx: &mut Context, now: Now) {
-        let every = if self.clocks.cluster_clock.is_in_doubt() { DOUBT_TICKS } else { HOUSEKEEPING_TICKS };
-        if self.clocks.asked_at.is_none_or(|at| cx.time.ticks() >= at + every) {
+        let Some(map) = cx.ports.map.clone() else { return };
+        let every = match self.clocks.cluster_clock.is_in_doubt() {
+            true => DOUBT_TICKS,
+            false if map.has_pulse() => u64::MAX,
+            false => HOUSEKEEPING_TICKS,
+        };
+        if self.clocks.asked_at.is_none_or(|at| cx.time.ticks() - at >= every) {
             self.clocks.asked_at = Some(cx.time.ticks());
-            let mut frame = Vec::new();
-            ClockRequest { sent_us: now.boot_us, node: cx.options.node.clone() }.encode(&mut frame);
-            cx.ports.peers.send_to_nodes(&frame);
+            let request = ClockRequest { sent_us: now.boot_us, node: cx.options.node.clone() };
+            for node in other_clocks(&map, &cx.options.node) {
+                cx.ports.peers.send_to_worker(node, 0, |out| request.encode(out));
+            }
         }
     }
 
     fn update_cluster_clock(&mut self, cx: &Context, now: Now) {
         let Some(map) = cx.shared.map() else { return };
-        let others: Vec<&NodeId> = other_members(&map, &cx.options.node).collect();
+        let others = other_clocks(&map, &cx.options.node);
         let logged_ms = || cx.groups.iter().map(Group::log_time_ms).max().unwrap_or(0);
         *cx.shared.clock.lock() = Some(self.clocks.cluster_clock.update(&others, logged_ms, now));
     }
@@ -125,6 +132,8 @@ impl Shared {
 }
 
 /// The other nodes whose clocks count. One that has never joined may not exist.
-fn other_members<'a>(map: &'a ClusterMap, own: &'a NodeId) -> impl Iterator<Item = &'a NodeId> {
-    map.nodes.iter().filter(move |node| node.store_id != 0 && node.id != *own).map(|node| &node.id)
+fn other_clocks<'a>(map: &'a ClusterMap, own: &NodeId) -> Vec<&'a NodeId> {
+    let keepers = map.keepers();
+    let joined = map.nodes.iter().filter(|node| node.store_id != 0).map(|node| &node.id);
+    joined.filter(|node| *node != own && (!map.has_pulse() || keepers.contains(node))).collect()
 }

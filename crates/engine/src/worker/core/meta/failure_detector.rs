@@ -1,9 +1,9 @@
-//! Detects nodes that are down. Every node sends heartbeats to the meta group, whose leader marks the silent ones in
+//! Detects nodes that are down. The pulses reach every member of the meta group, whose leader marks the silent nodes in
 //! the map ([`ringfort_cluster::meta::down`]).
 
 use crate::shard::Machine;
 use crate::shard::raft::TICK_MS;
-use crate::worker::core::{Context, HOUSEKEEPING_TICKS};
+use crate::worker::core::{Context, HOUSEKEEPING_TICKS, level10};
 use ringfort_cluster::meta::down::{down_change, is_monitored};
 use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_resp::level::OLDEST_SERVED;
@@ -11,7 +11,7 @@ use ringfort_ring::NodeId;
 use ringfort_wire::settings::MAXMEMORY;
 use ringfort_wire::{GroupId, MetaChange};
 
-/// Longest gap between two heartbeats of a live node, in ticks (3 s). They are sent every second.
+/// Longest gap between two heartbeats of a live node, in ticks (3 s). A member gets one at least every second.
 const PAUSE_TICKS: u64 = 3 * HOUSEKEEPING_TICKS;
 /// Ticks for which a node that was down must send heartbeats to count as back (5 s). A node in a restart loop thus
 /// stays down.
@@ -52,18 +52,15 @@ impl FailureDetector {
         }
     }
 
-    /// Sends this node's heartbeat and, on the meta group's leader, checks the other nodes. Runs every second, on
-    /// worker 0. Returns the change to propose.
+    /// On the meta group's leader, checks the other nodes. Runs every second, on worker 0. Returns the change to propose.
     pub(super) fn run(&mut self, cx: &mut Context) -> Option<MetaChange> {
-        let Context { ports, options, .. } = cx;
-        let map = ports.map.clone().filter(|_| options.worker == 0)?;
+        let map = cx.ports.map.clone().filter(|_| cx.options.worker == 0)?;
         if !is_monitored(&map) {
             *self = Self::default();
             return None;
         }
-        let here = MetaChange::Here(options.node.clone()).to_json();
-        for node in map.meta.nodes().into_iter().filter(|node| **node != options.node) {
-            ports.peers.send_meta(node, &here);
+        if !map.has_pulse() {
+            level10::report_here(cx, &map);
         }
         self.detect(cx)
     }

@@ -1,7 +1,7 @@
 //! Owns what a worker does for the cluster as a whole, mostly through the meta group.
 //!
-//! Every node [reports] to that group, holds a [lease](leases) from it, and compares its [clock](clocks) with those of
-//! the others. The group's leader checks the [changes] that clients request, [detects failures](failure_detector),
+//! Every node [reports] to that group, holds a [lease](leases) from it, sends its [pulse], and compares its [clock](clocks)
+//! with others. The group's leader checks the [changes] that clients request, [detects failures](failure_detector),
 //! [evens out memory and load](balancer), [decides splits](split_decision), lifts the [fence] of a cut-over, and [raises](raise) an old feature level.
 
 mod balancer;
@@ -10,6 +10,7 @@ pub(super) mod clocks;
 mod failure_detector;
 mod fence;
 mod leases;
+mod pulse;
 pub(super) mod raise;
 mod reports;
 mod split_decision;
@@ -20,11 +21,13 @@ use balancer::Balancer;
 use clocks::Clocks;
 use failure_detector::FailureDetector;
 use fence::FenceTimer;
+use pulse::NodePulse;
 use ringfort_wire::ClusterMap;
 use split_decision::SplitDecision;
 
 /// One worker's part in running the cluster.
 pub(super) struct Meta {
+    pulse: NodePulse,
     clocks: Clocks,
     lease: NodeLease,
     lease_requests: LeaseRequests,
@@ -36,7 +39,8 @@ pub(super) struct Meta {
 
 impl Meta {
     pub(super) fn new(cx: &Context, map: &ClusterMap) -> Self {
-        Self {
+        let mut meta = Self {
+            pulse: NodePulse::new(cx),
             clocks: Clocks::new(map, &cx.options.node),
             lease: NodeLease::new(map),
             lease_requests: LeaseRequests::default(),
@@ -44,7 +48,9 @@ impl Meta {
             balancer: Balancer::default(),
             split_decision: SplitDecision::default(),
             fence_timer: FenceTimer::default(),
-        }
+        };
+        meta.follow_keepers(cx, map);
+        meta
     }
 
     /// This worker's view of the node's lease.

@@ -22,7 +22,8 @@ impl Replicas {
     pub(crate) fn has_handed_over(&self, cx: &Context) -> bool {
         let is_applied = |group: &Group| group.raft().applied_index() >= group.raft().last_index();
         let has_waited = self.leaving_until.is_none_or(|until| cx.time.ticks() >= until);
-        (has_waited || cx.groups.iter().all(is_applied))
+        // The other nodes should also hear that the stop is planned.
+        (has_waited || cx.groups.iter().all(is_applied) && !cx.shared.pulse.has_undelivered_notes())
             && !cx.groups.iter().any(|g| g.raft().is_leader() && !g.raft().is_singleton())
     }
 

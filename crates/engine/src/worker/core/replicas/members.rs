@@ -25,6 +25,8 @@ impl Core {
         self.cx.ports.map.iter().for_each(|map| self.hubs.follow_map(map));
         let Some(map) = self.cx.ports.map.clone() else { return Ok(()) };
         check_diverged(&self.cx.shared.diverged.lock(), &map)?;
+        self.want_links(&map);
+        self.meta.follow_keepers(&self.cx, &map);
         self.commands.follow_map(&map);
         self.health.follow_map(&map);
         self.feeds.follow_map(&map, self.cx.time.ticks());

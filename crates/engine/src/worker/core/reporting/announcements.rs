@@ -3,20 +3,24 @@
 //!
 //! Nodes also get the [use](super::usage) of those partitions.
 //!
-//! Both are sent when they change, and on each new link. Nodes also get a repeat with some of the heartbeats, so that
-//! they notice silence. An idle proxy gets nothing.
+//! Both are sent when they change, and on each new link. Nodes get them as notes of the [pulse](crate::worker::pulse). An idle
+//! proxy gets nothing.
 
 use super::finisher_log::FinisherLog;
 use super::usage::UsageMeter;
 use crate::clock::Now;
 use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
+use crate::worker::WorkerMessage;
 use crate::worker::core::Context;
+use crate::worker::core::level10::broadcast;
 use crate::worker::leaders::slowness;
 use crate::worker::status::DatabaseSizes;
 use ringfort_resp::level;
 use ringfort_wire::counters::{Counters, Table as _};
+use ringfort_wire::frame::FRAME_HEADER_BYTES;
 use ringfort_wire::leads::{LeaderTerm, Leads};
+use ringfort_wire::pulse::Topic;
 use ringfort_wire::worker_report::{WorkerReport, level10, sent_part};
 
 /// Time after which the announcement is repeated along with the next heartbeats, µs.
@@ -88,8 +92,8 @@ impl Announcements {
     /// Repeats the announcement if that is due. Call it when heartbeats are sent, so that both share a write.
     pub(crate) fn repeat(&mut self, cx: &mut Context, now: Now) {
         // While nodes join, some may not know yet that announcements last longer.
-        let slowness =
-            cx.ports.map.as_ref().filter(|map| map.change.is_none()).map_or(1, |map| slowness(map));
+        let map = cx.ports.map.as_ref().filter(|map| map.change.is_none() || map.has_pulse());
+        let slowness = map.map_or(1, |map| slowness(map));
         if self.announced_us + REPEAT_US * u64::from(slowness) <= now.boot_us {
             self.announce(cx, now);
         }
@@ -105,7 +109,7 @@ impl Announcements {
     fn announce_usage(&mut self, cx: &mut Context, now: Now) {
         let (usage, mut frame) = (self.usage.measure(cx, now), Vec::new());
         usage.encode(&mut frame);
-        cx.ports.peers.send_to_nodes(&frame);
+        tell_nodes(cx, Topic::Usage(usage.worker), &frame);
         cx.shared.leaders.receive_usage(usage);
     }
 
@@ -130,7 +134,7 @@ impl Announcements {
         let is_changed = frame != self.frame;
         // A worker that leads nothing says so once, and does not repeat it.
         if is_changed || !leads.leader_terms.is_empty() {
-            cx.ports.peers.send_to_nodes(&frame);
+            tell_nodes(cx, Topic::Leads(worker), &frame);
             // The use comes second, because a node takes it only from the announced leader.
             self.announce_usage(cx, now);
         }
@@ -191,6 +195,17 @@ impl Announcements {
             self.report = report;
             self.stale_links = cx.ports.links.keys();
         }
+    }
+}
+
+fn tell_nodes(cx: &mut Context, topic: Topic, frame: &[u8]) {
+    // The note is ready for the moment at which the level is raised.
+    let is_news = cx.shared.pulse.post(topic, &frame[FRAME_HEADER_BYTES..]) && topic.is_urgent();
+    match &cx.ports.map {
+        Some(map) if !map.has_pulse() => broadcast(cx, frame),
+        _ if !is_news => {}
+        _ if cx.options.worker == 0 => cx.time.mark_active(),
+        _ => cx.ports.workers.send(0, WorkerMessage::Posted),
     }
 }
 

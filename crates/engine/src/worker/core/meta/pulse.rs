@@ -1,0 +1,146 @@
+//! Connects the [pulse](crate::worker::pulse) to the first worker's links and clocks, and to the node's table of leaders.
+
+use super::Meta;
+use crate::clock::Now;
+use crate::worker::core::Context;
+use crate::worker::core::context::time::TICK_US;
+use crate::worker::leaders::slowness;
+use crate::worker::pulse::{Output, PULSE_TICKS, Pulses};
+use ringfort_ring::NodeId;
+use ringfort_wire::frame::clock::ClockRequest;
+use ringfort_wire::leads::Leads;
+use ringfort_wire::pulse::{BoardNews, Note, Process, Pulse, Topic};
+use ringfort_wire::usage::Usage;
+use ringfort_wire::{ClusterMap, FrameKind, WireError};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+const PULSE_US: u64 = PULSE_TICKS * TICK_US;
+/// A worker that has not ticked for so long stalls. An idle one ticks every 100 ms.
+const STALLED_US: u64 = 250_000;
+/// Pulses between two renewals of a node's announcements, in a small cluster.
+const RENEWAL_PULSES: usize = 4;
+
+/// The first worker's pulse.
+#[derive(Debug)]
+pub(super) struct NodePulse {
+    pulses: Pulses,
+    /// How often pulses have been due, and when that was last.
+    count: usize,
+    due_us: u64,
+    /// The number of splits for which the table of leaders has got all notes.
+    splits: u8,
+}
+
+impl NodePulse {
+    pub(super) fn new(cx: &Context) -> Self {
+        let shared = &cx.shared;
+        let own = Process { node: shared.node.clone(), run: shared.run_id as u64, workers: shared.workers };
+        Self { pulses: Pulses::new(own, Arc::clone(&shared.pulse)), count: 0, due_us: 0, splits: cx.splits }
+    }
+
+    /// Returns the number of pulses that are due. A worker with long turns makes up for those that it has missed, or the keepers
+    /// would doubt it just when it can least answer.
+    fn count_due(&mut self, now: Now) -> usize {
+        self.count += 1;
+        let elapsed_us = now.boot_us.saturating_sub(std::mem::replace(&mut self.due_us, now.boot_us));
+        ((elapsed_us + PULSE_US / 2) / PULSE_US).clamp(1, u8::MAX.into()) as usize
+    }
+
+    /// Renews some of the announcements of the nodes that are heard. The others expire.
+    fn renew_announcements(&mut self, cx: &Context, map: &ClusterMap) {
+        let splits = cx.shared.leaders.splits();
+        // The table ignores what is said of other partitions, and a note may have come before the map of a split.
+        let has_split = std::mem::replace(&mut self.splits, splits) != splits;
+        let period = if has_split { 1 } else { RENEWAL_PULSES * usize::from(slowness(map)) };
+        let all = cx.shared.pulse.heard();
+        let due = all.iter().skip(self.count % period).step_by(period);
+        for (_, heard) in due.filter(|(node, heard)| heard.is_heard() && **node != cx.options.node) {
+            heard.notes().for_each(|note| announce(cx, note));
+        }
+    }
+}
+
+impl Meta {
+    /// Follows the members and keepers of a new map.
+    pub(crate) fn follow_keepers(&mut self, cx: &Context, map: &ClusterMap) {
+        if cx.options.worker == 0 && map.has_pulse() {
+            self.pulse.pulses.follow(&map.nodes.iter().map(|node| &node.id).collect(), &map.keepers());
+        }
+    }
+
+    /// Runs at every tick, before the replicas tick. `is_due` is set every [`PULSE_TICKS`].
+    pub(crate) fn tick_pulse(&mut self, cx: &mut Context, ticks: u64, is_due: bool, now: Now) {
+        cx.shared.published_by(cx.options.worker).ticked_us.store(now.boot_us, Relaxed);
+        let Some(map) = cx.ports.map.clone().filter(|map| cx.options.worker == 0 && map.has_pulse()) else {
+            return;
+        };
+        let ticked_us = |worker| cx.shared.published_by(worker).ticked_us.load(Relaxed);
+        let is_stalled = (1..cx.shared.workers).any(|worker| ticked_us(worker) + STALLED_US < now.boot_us);
+        let due = if is_due { self.pulse.count_due(now) } else { 0 };
+        self.pulse.pulses.tick(ticks, due, is_stalled);
+        self.send_pulses(cx, now.boot_us);
+        if self.pulse.pulses.is_about_to_accuse() {
+            cx.time.count_every_tick();
+        }
+        if is_due {
+            self.pulse.renew_announcements(cx, &map);
+            let has_started = cx.time.ticks() > 10 * PULSE_TICKS;
+            cx.shared.leaders.set_cut_off(has_started && !cx.shared.pulse.has_board());
+        }
+    }
+
+    pub(crate) fn pulse_link_up(&mut self, node: &NodeId) {
+        self.pulse.pulses.link_up(node);
+    }
+
+    pub(crate) fn pulse_link_down(&mut self, node: &NodeId) {
+        self.pulse.pulses.link_down(node);
+    }
+
+    /// Handles a pulse, or the answer to one.
+    pub(crate) fn handle_pulse_frame(
+        &mut self,
+        cx: &mut Context,
+        kind: FrameKind,
+        body: &[u8],
+        now: Now,
+    ) -> Result<(), WireError> {
+        if kind == FrameKind::BoardNews {
+            self.pulse.pulses.handle_news(BoardNews::decode(body)?);
+        } else {
+            let pulse = Pulse::decode(body)?;
+            self.failure_detector.record_heartbeat(pulse.from.node.clone(), cx.time.ticks());
+            self.pulse.pulses.handle_pulse(pulse);
+        }
+        self.send_pulses(cx, now.boot_us);
+        Ok(())
+    }
+
+    /// Carries out what the pulse has decided.
+    fn send_pulses(&mut self, cx: &mut Context, now_us: u64) {
+        for output in self.pulse.pulses.take_output() {
+            match output {
+                Output::Pulse(keeper, pulse) => cx.ports.peers.send_to_worker(&keeper, 0, |out| {
+                    pulse.encode(out);
+                    // The reading comes back in the same packet as the answer.
+                    ClockRequest { sent_us: now_us, node: pulse.from.node }.encode(out);
+                }),
+                Output::News(node, news) => cx.ports.peers.send_to_worker(&node, 0, |out| news.encode(out)),
+                Output::Note(note) => announce(cx, &note),
+                Output::Gone(node) => cx.shared.leaders.forget(&node),
+            }
+        }
+    }
+}
+
+/// Passes a worker's announcement to the table of leaders. Notes of other topics are read by the node's main thread.
+fn announce(cx: &Context, Note { topic, body, .. }: &Note) {
+    let leaders = &cx.shared.leaders;
+    // A note is only a hint, so a malformed one is no reason to drop the link of the keeper that has passed it on.
+    _ = match topic {
+        Topic::Leads(_) => Leads::decode(body).map(|leads| leaders.receive(&leads, Leads::splits(body))),
+        Topic::Usage(_) => Usage::decode(body).map(|usage| leaders.receive_usage(usage)),
+        Topic::Condition | Topic::Folder | Topic::ProxyPort => Ok(()),
+    };
+}
