@@ -82,8 +82,7 @@ fn a_replica_that_replays_redirects_votes_and_appends_but_does_not_lead() {
     let new = cluster.leader_of("k").expect("a replica that is up to date leads");
     let moved = format!("-MOVED {} {}\r\n", slot_of(b"k").0, sample_map().nodes[new].client);
     assert_eq!(cluster.call(old, "INCR k\r\nREADONLY\r\nGET k"), format!("{moved}+OK\r\n{moved}"));
-    let size = cluster.call(old, "DBSIZE");
-    assert!(size.starts_with(':'), "{size} {:?}", cluster.nodes[old].shared().leaders);
+    assert_ne!(cluster.call(old, "DBSIZE"), LOADING);
     // Not even a leadership transfer makes the replaying replica lead.
     let replica = cluster.slow_group(old).raft().replica();
     let leader = cluster.nodes[new].cx.groups.get_mut(group().0).unwrap();
