@@ -39,6 +39,8 @@ fn no_command_answers_like_an_empty_server_without_a_majority() {
         "INFO cluster",
         &format!("leaderless_partitions:{}", cluster.options.partitions),
     );
+    // A follower names its dead leader until its election timeout, which makes the error another one.
+    wait_for_part(&mut port, "DBSIZE", "CLUSTERDOWN");
 
     let count = format!("CLUSTER COUNTKEYSINSLOT {}", ringfort_testing::slot_of(b"jobs").0);
     let on_both =

@@ -122,7 +122,11 @@ async fn follow_leaders(control: Rc<Control>, views: watch::Sender<Rc<View>>) {
                 } else if *node == shared.node {
                     own
                 } else {
-                    peers.readiness(node)
+                    match peers.readiness(node) {
+                        // Its leaderships are known only through a third node.
+                        Readiness::Down if reach::is_missed(shared, node) => Readiness::Partial,
+                        other => other,
+                    }
                 }
             },
             now_us,

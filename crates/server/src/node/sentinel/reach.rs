@@ -14,11 +14,12 @@ const BEHIND_US: u64 = 3_000_000;
 pub(super) fn reached_partitions(shared: &Shared) -> u16 {
     let (Some(map), unreached) = (shared.map(), shared.unreached.all()) else { return 0 };
     let leaders = map.partitions.iter().filter_map(|partition| shared.leaders.of(partition, &map));
-    let leaders: Vec<_> = leaders.filter(|leader| !unreached.contains(leader)).collect();
-    // A leader may be known only through a third node.
-    let heard = shared.pulse.heard();
-    leaders.into_iter().filter(|leader| !heard.get(*leader).is_some_and(HeardNode::is_missed_here)).count()
-        as u16
+    leaders.filter(|leader| !unreached.contains(leader) && !is_missed(shared, leader)).count() as u16
+}
+
+/// Whether the pulses of `node` do not arrive here. Other keepers may still hear it.
+pub(super) fn is_missed(shared: &Shared, node: &NodeId) -> bool {
+    shared.pulse.heard().get(node).is_some_and(HeardNode::is_missed_here)
 }
 
 /// For each node that is behind, since when, and the best count at that time.
