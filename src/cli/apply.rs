@@ -103,7 +103,7 @@ pub(super) struct AbortArgs {
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let mut attempt = 1;
-    let (mut confirmed, mut reviewed) = (None, args.plan.as_deref());
+    let mut confirmed = None;
     let (planned, epoch) = loop {
         let planned = Planned::of(&args.proposal)?;
         anyhow::ensure!(
@@ -111,15 +111,13 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
             "{}; if you mean the new cluster, give --at one of its nodes",
             super::plan::MAY_BE_TWIN
         );
-        if let Some(id) = reviewed.filter(|id| !id.trim().eq_ignore_ascii_case(&planned.id())) {
+        if let Some(id) = args.plan.as_deref().filter(|id| !id.trim().eq_ignore_ascii_case(&planned.id())) {
             anyhow::bail!(
                 "the plan is now {}, not {}: the cluster or the file has changed. Review it again with `ringfort plan`",
                 planned.id(),
                 escape(id)
             );
         }
-        // The reviewed plan has said that its moves are planned again after the split.
-        reviewed = reviewed.filter(|_| !planned.plan.is_provisional);
         // A retry makes a new plan but does not print it again.
         if attempt == 1 {
             planned.show(Style::of_stdout(args.color));
@@ -144,7 +142,8 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         }
         match propose(&planned, |line| _ = out(line)) {
             Ok(epoch) => break (planned, epoch),
-            Err(ProposalError::Outdated(_)) if attempt < ATTEMPTS => attempt += 1,
+            // A new plan, as some splits need, has not been reviewed.
+            Err(ProposalError::Outdated(_)) if attempt < ATTEMPTS && args.plan.is_none() => attempt += 1,
             Err(error) => anyhow::bail!(error),
         }
     };

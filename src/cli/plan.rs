@@ -90,7 +90,10 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
         if args.from.is_some() {
             out(&view::losses(&planned.plan, Style::of_stdout(args.color), width()));
         } else if !planned.plan.is_empty() {
-            out(&format!("id       {0}: `ringfort apply --plan {0}` does this or nothing", planned.id()));
+            out(&format!(
+                "id       {0}: `ringfort apply --plan {0}` carries out no other plan",
+                planned.id()
+            ));
         }
     }
     Ok(if planned.plan.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(CHANGES) })
