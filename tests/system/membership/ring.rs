@@ -134,11 +134,11 @@ fn a_small_node_gives_replicas_away_and_no_plan_overfills_it() {
 fn a_zone_that_must_not_be_lost_is_reported_until_a_third_one_comes() {
     let zones = |names: &'static str| move |n: usize| format!("zone = '{}'", &names[n..=n]);
     let cluster = start(4, "partitions = 16", zones("aabb"));
-    eventually("a healthy cluster with a warning", START, || {
-        let status = cluster.status();
-        contains(status["health"].to_string(), "ok")?;
-        contains(status["problems"].to_string(), "zone 'a' has a majority")
-    });
+    let status = cluster.status();
+    assert!(
+        status["health"] == "ok" && status["problems"].to_string().contains("zone 'a' has a majority"),
+        "{status}"
+    );
     eventually("the event", START, || {
         contains(command(&cluster, &["events", "--config", "FILE"]).1, "zone 'b'")
     });

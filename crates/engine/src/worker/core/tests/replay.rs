@@ -82,7 +82,19 @@ fn a_replica_that_replays_redirects_votes_and_appends_but_does_not_lead() {
     let new = cluster.leader_of("k").expect("a replica that is up to date leads");
     let moved = format!("-MOVED {} {}\r\n", slot_of(b"k").0, sample_map().nodes[new].client);
     assert_eq!(cluster.call(old, "INCR k\r\nREADONLY\r\nGET k"), format!("{moved}+OK\r\n{moved}"));
-    assert_ne!(cluster.call(old, "DBSIZE"), LOADING);
+    // A port that leads nothing refuses DBSIZE for that reason, so wait until a leadership has returned to this one.
+    let leads = |cluster: &Cluster| {
+        cluster.nodes[old]
+            .groups()
+            .any(|it| it.id() != GroupId::META && it.raft().is_leader() && it.raft().is_own_term_applied())
+    };
+    for _ in 0..100 {
+        if !leads(&cluster) {
+            cluster.run(100_000, |_| false);
+        }
+    }
+    assert!(cluster.slow_group(old).is_replaying());
+    assert!(cluster.call(old, "DBSIZE").starts_with(':'));
     // Not even a leadership transfer makes the replaying replica lead.
     let replica = cluster.slow_group(old).raft().replica();
     let leader = cluster.nodes[new].cx.groups.get_mut(group().0).unwrap();
