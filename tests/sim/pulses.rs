@@ -180,7 +180,7 @@ fn nobody_vouches_for_a_silent_node_after_a_third_of_a_second() {
         cluster.nodes[silent].is_paused = true;
         cluster.run(30);
         silence_is_noticed(cluster.vouching(silent)).unwrap();
-        // Its own pause makes a keeper accuse nobody.
+        // A keeper that resumes after a pause must not take the other nodes for late.
         cluster.nodes[silent].is_paused = false;
         cluster.run(1);
         assert_eq!(cluster.vouching((silent + 1) % len), len);

@@ -64,13 +64,13 @@ fields!(Process { node, run, workers });
 /// What a keeper knows of a node's life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Liveness {
-    /// Its pulses arrive in time.
+    /// The node's pulses arrive in time.
     Alive,
-    /// They arrive, but one of its workers has not ticked lately.
+    /// The node's pulses arrive, but one of its workers has not ticked lately.
     Stalled,
     /// A pulse is overdue.
     Late,
-    /// The keeper's link to it has closed since its last pulse.
+    /// The keeper's link to the node has closed since the last pulse.
     Closed,
 }
 

@@ -16,7 +16,7 @@ const DRIFT_PERCENT: u64 = 10;
 
 /// Length of a lease, in microseconds of CLOCK_BOOTTIME.
 pub(crate) const LEASE_US: u64 = length_us(ELECTION_TICKS_MIN);
-/// Its length under the brief promise, which lets the followers replace a crashed leader sooner.
+/// Length of a lease under the brief promise, which lets the followers replace a crashed leader sooner.
 const BRIEF_LEASE_US: u64 = length_us(BRIEF_PROMISE_TICKS);
 /// If a round takes longer, a brief lease would end before its renewal.
 const SLOW_ROUND_US: u64 = BRIEF_LEASE_US / 2;

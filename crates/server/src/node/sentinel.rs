@@ -123,7 +123,7 @@ async fn follow_leaders(control: Rc<Control>, views: watch::Sender<Rc<View>>) {
                     own
                 } else {
                     match peers.readiness(node) {
-                        // Its leaderships are known only through a third node.
+                        // A leader that this node cannot reach must not be named, although a third node still hears it.
                         Readiness::Down if reach::is_missed(shared, node) => Readiness::Partial,
                         other => other,
                     }

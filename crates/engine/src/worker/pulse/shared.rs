@@ -96,7 +96,7 @@ impl HeardNode {
         self.notes.get(&topic)
     }
 
-    /// All its notes, in the order of their topics.
+    /// All of the node's notes, in the order of their topics.
     pub fn notes(&self) -> impl Iterator<Item = &Note> {
         self.notes.values()
     }

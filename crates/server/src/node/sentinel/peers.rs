@@ -57,7 +57,7 @@ impl Control {
         [if is_slow { 2 } else { is_ready.into() }, low, high]
     }
 
-    /// Posts that for the pulse, and returns what the other nodes make of it.
+    /// Posts the readiness of this node's proxy for the pulse, and returns what the other nodes make of it.
     pub(super) fn post_readiness(&self) -> (Readiness, Option<u16>) {
         let note = self.proxy_readiness();
         self.shared.pulse.post(Topic::ProxyPort, &note);
