@@ -14,7 +14,7 @@ use super::memory::{Change, entry_bounds};
 use super::reads::BYTES_PER_STEP;
 use super::status::ExpiredCounts;
 use super::timing::EntryTimes;
-use super::transactions::overtaking::ends_hold;
+use super::transactions::overtaking::{Overtaking, ends_hold, is_holders_piece};
 use super::write_queue::{Batch, WriteQueue};
 use super::{ApplyCause, ApplyError, Group, Machine, Origin, Ports, Submission, raft};
 use crate::clock::Now;
@@ -40,8 +40,7 @@ pub(super) struct Writes {
     pub(super) acceptance: Option<Box<Acceptance>>,
     /// The bytes of the queue, if it had only steps that end holds after its last addition; otherwise 0.
     step_bytes: usize,
-    /// The number of the first queued batch that may have an [overtaking](super::transactions::overtaking) step.
-    pub(super) steps_from_batch: Option<u64>,
+    pub(super) overtaking: Overtaking,
     /// The last batch with a step that was answered before it was applied.
     pub(super) foreseen_batch: u64,
     /// The error for a `Try` that has writes, while the node accepts none.
@@ -114,7 +113,10 @@ impl Group {
         // count here, because each refusal makes attempts release their holds, just ahead of the write's next copy.
         let (queued, limit) = (self.cx.writes.queue.bytes(), self.cx.limits.queue_bytes);
         let has_only_steps = queued == 0 || queued == self.cx.writes.step_bytes;
-        if queued + s.body.len() > limit && if ends_hold { queued > 2 * limit } else { !has_only_steps } {
+        let is_piece = is_holders_piece(kind, s.session, s.body);
+        if queued + s.body.len() > limit
+            && if ends_hold || is_piece { queued > 2 * limit } else { !has_only_steps }
+        {
             ports.reply(s.origin, Status::Busy);
             return;
         }
@@ -127,6 +129,8 @@ impl Group {
             if ends_hold && has_only_steps { self.cx.writes.queue.bytes() } else { 0 };
         if ends_hold {
             self.cx.writes.note_overtaking_step();
+        } else if is_piece {
+            self.cx.writes.note_holders_piece();
         } else if CommandBody::is_acceptable(s.body) {
             self.note_acceptable_write();
         }
@@ -168,7 +172,7 @@ impl Group {
         if self.sealing.is_next(&self.cx) {
             return self.sealing.has_work(&self.cx);
         }
-        self.may_propose_any() || self.cx.writes.may_have_overtaking_steps() && self.may_propose_steps()
+        self.may_propose_any() || self.may_have_overtaking_steps() && self.may_propose_steps()
     }
 
     /// Whether the steps that end holds may be proposed although the usual entries in flight wait for a long command.
@@ -183,7 +187,7 @@ impl Group {
     fn may_propose_any(&self) -> bool {
         (!self.cx.writes.queue.is_empty()
             && (!self.expiry.are_writes_held(&self.cx) && !self.memory.delays_writes()
-                || self.cx.writes.may_have_overtaking_steps())
+                || self.may_have_overtaking_steps())
             || self.expiry.has_search_to_do(&self.cx)
             || self.memory.has_keys_to_examine(&self.cx))
             && (self.cx.writes.inflight.len() < self.cx.limits.inflight_entries
@@ -241,9 +245,9 @@ impl Group {
                 let Some(step) = self.next_seal_entry(ports) else { continue };
                 step
             } else {
-                let is_usual = !self.cx.writes.may_have_overtaking_steps() || self.may_propose_any();
+                let is_usual = !self.may_have_overtaking_steps() || self.may_propose_any();
                 let next = if is_usual { self.next_entry(now) } else { None };
-                let Some(next) = next.or_else(|| self.cx.writes.take_overtaking_steps()) else { return };
+                let Some(next) = next.or_else(|| self.take_overtaking_steps()) else { return };
                 next
             };
             // The leader puts the time and a random seed into the entry, so that applying it is deterministic.

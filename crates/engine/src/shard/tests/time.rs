@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::clock::Trust;
-use crate::shard::machine::distributed::testing::command;
+use crate::shard::machine::distributed::testing::{attempt, command, hold, release};
+use ringfort_ring::PartitionId;
+use ringfort_wire::distributed::{ALL_HOLDS, Step, Writes};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -91,6 +93,29 @@ fn keys_and_fields_that_the_log_has_shown_as_expired_do_not_return() {
     }
     assert_eq!(trio.groups[0].log_time_ms(), trio.now.wall_ms);
     assert_eq!([trio.call_text("HLEN h"), trio.call_text("DBSIZE")], [":1", ":2"]);
+}
+
+#[test]
+fn the_pieces_of_a_holder_pass_the_writes_that_wait_for_the_return() {
+    let mut trio = Trio::with_agreed_time();
+    let take_step = |trio: &mut Trio, id, step: &[u8]| {
+        trio.groups[0].write(OpKind::Command, Trio::submission(id, step), &mut trio.ports[0]);
+        trio.settle();
+        trio.answers(id).len()
+    };
+    trio.call_text("SET held v PX 100");
+    assert_eq!(take_step(&mut trio, 1_000, &hold(1, "held")), 1);
+    // The key expires in the log, and the hold keeps it from being deleted.
+    trio.log_a_day_ahead("SET other ahead");
+    let waiting = trio.send_text(1, "SET other new");
+    trio.settle();
+    assert!(trio.answers(waiting).is_empty());
+
+    let (id, home, writes) = (attempt(1), PartitionId(0), Writes::new(&[]));
+    let piece = Step::Stage { id, home, known_fence: u64::MAX, growth: 1, position: 0, writes };
+    assert_eq!(take_step(&mut trio, 1_001, &piece.encode()), 1);
+    assert_eq!(take_step(&mut trio, 1_002, &release(1, ALL_HOLDS)), 1);
+    assert_eq!(trio.answers(waiting), ["+OK"]);
 }
 
 #[test]
