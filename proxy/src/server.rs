@@ -18,6 +18,7 @@ mod identity;
 mod link;
 mod listen;
 mod readiness;
+mod serving;
 mod start;
 mod stop_check;
 mod worker;
@@ -337,7 +338,7 @@ type Accepted = (ClientSocket, ConnectionPermit);
 
 /// Accepts connections and hands them to the workers round-robin.
 async fn accept(shared: &Shared, listener: TcpListener, workers: &[mpsc::Sender<Accepted>]) {
-    for worker in workers.iter().cycle() {
+    for turn in 0.. {
         let socket = loop {
             match listener.accept().await {
                 Ok((socket, _)) => break socket,
@@ -348,7 +349,7 @@ async fn accept(shared: &Shared, listener: TcpListener, workers: &[mpsc::Sender<
             }
         };
         if let Ok(socket) = socket.into_std() {
-            admit(shared, worker, ClientSocket::plain(socket));
+            admit(shared, workers, turn, ClientSocket::plain(socket));
         }
     }
 }
@@ -363,11 +364,10 @@ async fn accept_tls(
     mut stopped: watch::Receiver<bool>,
 ) {
     let serve = |listener| async move {
-        let mut workers = workers.iter().cycle();
+        let mut turn = 0;
         let admit = |socket, _| {
-            if let Some(worker) = workers.next() {
-                admit(shared, worker, socket);
-            }
+            admit(shared, workers, turn, socket);
+            turn += 1;
         };
         tls::serve(&listener, tls, admit).await
     };
@@ -378,8 +378,9 @@ async fn accept_tls(
     }
 }
 
-/// Hands a connection to a worker, or rejects it if the connection limit is reached or the node is cut off.
-fn admit(shared: &Shared, worker: &mpsc::Sender<Accepted>, socket: ClientSocket) {
+/// Hands a connection to the worker whose `turn` it is, or rejects it if the connection limit is reached or the node is cut off.
+fn admit(shared: &Shared, workers: &[mpsc::Sender<Accepted>], turn: usize, socket: ClientSocket) {
+    let Some(worker) = workers.get(turn % shared.serving_workers()) else { return };
     if SentinelRole::of(&shared.clients) == SentinelRole::CutOff {
         return socket.turn_away(b"-CLUSTERDOWN this node reaches no leader: ask Sentinel for another\r\n");
     }

@@ -55,8 +55,8 @@ def verify(cluster: Cluster, count: int) -> None:
 
 
 @contextlib.contextmanager
-def checked(cluster: Cluster, rate: int, *workloads: str) -> Iterator[None]:
-    """Runs the checker around a block. Ends the script if it finds a violation, an error or a disconnect."""
+def checked(cluster: Cluster, rate: int, *workloads: str, may_fail: bool = False) -> Iterator[None]:
+    """Runs the checker around a block. Ends the script if it finds a violation, or an error unless requests `may_fail`."""
     report, log = cluster.folder / "check.json", cluster.folder / "check.log"
     command = [str(cluster.binary), "check", "--at", f"{cluster.host}:{cluster.first_port}", "--rate", str(rate)]
     with log.open("w") as output:
@@ -79,9 +79,9 @@ def checked(cluster: Cluster, rate: int, *workloads: str) -> Iterator[None]:
     lines = log.read_text().splitlines()
     found = json.loads(report.read_text())
     errors = {name: found[name] for name in ERROR_COUNTS if found[name]} | found["errors"]
-    if code or errors:
+    if code or (errors and not may_fail):
         raise SystemExit("\n".join([*lines[-25:], f"the checker has ended with code {code}; errors: {errors}"]))
-    print(lines[-1], flush=True)
+    print(lines[-1], *([f"errors: {errors}"] if errors else []), sep="\n", flush=True)
 
 
 @contextlib.contextmanager

@@ -26,7 +26,7 @@ use ringfort_toolkit::terminal::output::{
     ColorChoice, Style, bar, bytes, counted, cut, out, out_in_place, width,
 };
 use ringfort_toolkit::terminal::waiting::{Muted, name_wait};
-use ringfort_wire::map::{DurabilityStep, LeaseStep, MapGroup};
+use ringfort_wire::map::{DurabilityStep, LeaseStep};
 use ringfort_wire::{ClusterMap, MetaChange};
 
 use super::plan::{Planned, fetch_cluster, with_status};
@@ -351,7 +351,7 @@ fn wait_for_leaders(config: &Config, target: &Target, epoch: u64) -> anyhow::Res
     let (mut poller, mut fewest, mut progress_us) = (Poller::default(), usize::MAX, 0);
     loop {
         let Some((map, status)) = poller.record(fetch_cluster(config, target))? else { continue };
-        let wanted = map.groups.iter().map(MapGroup::wanted_leader).zip(&status.partitions);
+        let wanted = map.groups.iter().map(|group| group.wanted_leader()).zip(&status.partitions);
         let awaited: Vec<&str> = wanted
             .filter(|(node, partition)| partition.leader.as_ref() != Some(node))
             .map(|(node, _)| node.0.as_str())
@@ -370,7 +370,8 @@ fn wait_for_leaders(config: &Config, target: &Target, epoch: u64) -> anyhow::Res
             return Ok(Err(sort::distinct(awaited).join(", ")));
         }
         name_wait("the leaders to move");
-        Poller::pause();
+        // A poll costs the nodes as much as they have replicas.
+        (0..map.partitions.get().div_ceil(64)).for_each(|_| Poller::pause());
     }
 }
 

@@ -73,6 +73,7 @@ impl World {
         if seed.is_multiple_of(3) {
             map.groups
                 .iter_mut()
+                .map(|group| &mut **group)
                 .for_each(|group| group.replicas.retain(|replica| replica.node == group.leader));
         }
         let mut random = Random::new(seed);
@@ -184,7 +185,7 @@ impl World {
         let [asker, granter] = self.processes.get_disjoint_mut([holder, node]).unwrap();
         let id = granter.node.as_ref().unwrap();
         let (sent_us, next) = match (asker.exchanges.get(&node).copied(), asker.state, granter.state) {
-            (None, ..) if !asker.lease.needs(id, &self.maps[&asker.epoch], holder_us) => return,
+            (None, ..) if !asker.lease.needed(&self.maps[&asker.epoch], holder_us).contains(&id) => return,
             (None, State::Running, State::Dead) => {
                 return asker.lease.handle_absence(id, holder_us, holder_us);
             }

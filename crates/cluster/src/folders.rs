@@ -83,7 +83,7 @@ impl<'a> Survey<'a> {
                     && !self.has_current_majority(group)
                     && group.loss_accepted_ms.is_none()
         };
-        let needed = self.groups().filter(is_at_risk).flat_map(MapGroup::nodes);
+        let needed = self.groups().filter(is_at_risk).flat_map(|group| group.nodes());
         let absent: OrderedSet<_> =
             needed.filter(|node| self.state(node) == FolderState::Unchecked).cloned().collect();
         if !absent.is_empty() {

@@ -17,7 +17,7 @@ use core::time::Duration;
 use ringfort_ordered::OrderedSet;
 use ringfort_resolver::next_finished;
 use ringfort_ring::NodeId;
-use ringfort_session::access_lease::{AccessLease, Grant, Holder, RENEW_US};
+use ringfort_session::access_lease::{AccessLease, CALM_RENEW_US, Grant, Holder, RENEW_US};
 use ringfort_session::clients::LeaseState;
 use ringfort_wire::{ClusterMap, FrameKind};
 use std::io;
@@ -25,7 +25,7 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
-/// Time between two looks at the map and the clock while there is no lease. Otherwise it is [`RENEW_US`].
+/// Time between two looks at the map and the clock while there is no lease.
 const TICK: Duration = Duration::from_millis(50);
 /// Ticks without a lease after which it is lost. The time in which the process was paused does not count.
 const LOST_TICKS: u32 = 20;
@@ -52,6 +52,7 @@ pub struct LeaseKeeper {
     own_node: Option<NodeId>,
     until_us: Cell<u64>,
     ticks_without_lease: Cell<u32>,
+    has_link_failed: Cell<bool>,
     /// Held while a map is fetched. It may have megabytes, and all nodes announce it at about the same time.
     fetching: Mutex<()>,
 }
@@ -60,7 +61,14 @@ impl LeaseKeeper {
     /// Creates the keeper for `own_node`, or else for a proxy.
     pub fn new(own_node: Option<NodeId>) -> Self {
         let lease = AccessLease::new(random(), own_node.clone()).into();
-        Self { lease, own_node, until_us: 0.into(), ticks_without_lease: 0.into(), fetching: Mutex::new(()) }
+        Self {
+            lease,
+            own_node,
+            until_us: 0.into(),
+            ticks_without_lease: 0.into(),
+            has_link_failed: false.into(),
+            fetching: Mutex::new(()),
+        }
     }
 
     /// Who holds the lease.
@@ -79,10 +87,15 @@ impl LeaseKeeper {
         let mut tick = Box::pin(sleep(TICK));
         loop {
             let map = self.publish(port);
-            let others = map
-                .iter()
-                .flat_map(|map| map.nodes.iter().map(|node| &node.id).filter(|id| self.needs(port, id, map)));
-            for node in others.filter(|id| self.own_node.as_ref() != Some(id) && nodes.insert((*id).clone()))
+            let needed = |map| self.lease.borrow().needed(map, (port.now_us)());
+            let mut others = map.as_deref().map(needed).unwrap_or_default();
+            // The meta group is late at every start, which is no reason to ask others yet.
+            if let Some(map) = map.as_ref().filter(|_| self.until_us() == 0 && !self.has_link_failed.get()) {
+                others.retain(|node| map.meta.peers().any(|replica| replica.node == **node));
+            }
+            for node in others
+                .into_iter()
+                .filter(|id| self.own_node.as_ref() != Some(id) && nodes.insert((*id).clone()))
             {
                 links.push(Box::pin(self.keep_link(port, node.clone())));
             }
@@ -95,7 +108,12 @@ impl LeaseKeeper {
                     if is_missing {
                         self.count_missing();
                     }
-                    let pause_us = if map.is_some() { left_us.min(RENEW_US) } else { RENEW_US };
+                    let late_in_us = self.lease.borrow().late_at_us().saturating_sub((port.now_us)());
+                    let pause_us = match map {
+                        None => RENEW_US,
+                        Some(_) if late_in_us == 0 => left_us.min(RENEW_US),
+                        Some(_) => late_in_us,
+                    };
                     tick.set(sleep(Duration::from_micros(pause_us).max(TICK)));
                 }
             }
@@ -103,7 +121,7 @@ impl LeaseKeeper {
     }
 
     fn needs(&self, port: &LeasedPort<'_>, node: &NodeId, map: &ClusterMap) -> bool {
-        map.node(node).is_some() && self.lease.borrow().needs(node, map, (port.now_us)())
+        map.node(node).is_some() && self.lease.borrow().needed(map, (port.now_us)()).contains(&node)
     }
 
     fn count_missing(&self) {
@@ -133,6 +151,7 @@ impl LeaseKeeper {
         while let Some(map) = port.process.map().filter(|map| self.needs(port, &node, map)) {
             let started_us = (port.now_us)();
             let Err(error) = self.renew_from(port, &map, &node).await;
+            self.has_link_failed.set(true);
             tracing::debug!(%node, %error, "this node grants no access lease");
             if error.kind() == io::ErrorKind::ConnectionRefused {
                 self.lease.borrow_mut().handle_absence(&node, started_us, (port.now_us)());
@@ -166,7 +185,7 @@ impl LeaseKeeper {
                 send(&mut link, FrameKind::AccessLease, &request).await?;
                 receive(&mut link, FrameKind::AccessLease).await
             };
-            let answer = timeout(ANSWER_TIMEOUT + Duration::from_micros(RENEW_US), exchange).await??;
+            let answer = timeout(ANSWER_TIMEOUT + Duration::from_micros(CALM_RENEW_US), exchange).await??;
             let grant: Grant = serde_json::from_slice(&answer)?;
             let outdated = || process.map().filter(|known| known.epoch < grant.epoch);
             if outdated().is_some() {

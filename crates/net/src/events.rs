@@ -22,11 +22,6 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// The nodes that get an event, so that it can be read while some are down.
 const COPIES: usize = 3;
 
-/// The time until the next multiple of [`EVENTS_PAUSE`], so that all tasks that look for events wake their thread together.
-pub fn until_next_look() -> Duration {
-    EVENTS_PAUSE.saturating_sub(Duration::from_micros(wall_us() % EVENTS_PAUSE.as_micros() as u64))
-}
-
 /// Logs a line at once, like [`event!`](crate::event), and records it as an event: `cluster_event!(WARN, Unfit, text, fields)`.
 #[macro_export]
 macro_rules! cluster_event {
@@ -72,22 +67,22 @@ impl EventPublisher {
         Self { process, hello, sent_version: 0, first_node: 0 }
     }
 
-    /// Runs until `stopped` is ready, and then passes on the last events.
-    pub async fn run_until<T>(mut self, stopped: impl Future<Output = T>) -> T {
+    /// Looks at the journal after each `pause` until `stopped` is ready, and then passes on the last events.
+    pub async fn run_until<T>(mut self, stopped: impl Future<Output = T>, pause: impl AsyncFn()) -> T {
         let mut deferral = LogDeferral::default();
         let outcome = tokio::select! {
             outcome = stopped => outcome,
-            never = keep_logging(&mut deferral) => match never {},
-            never = self.keep_sending() => match never {},
+            never = keep_logging(&mut deferral, &pause) => match never {},
+            never = self.keep_sending(&pause) => match never {},
         };
         log_new(&mut deferral);
         self.send_new().await;
         outcome
     }
 
-    async fn keep_sending(&mut self) -> Infallible {
+    async fn keep_sending(&mut self, pause: impl AsyncFn()) -> Infallible {
         loop {
-            sleep(if self.send_new().await { until_next_look() } else { RETRY_PAUSE }).await;
+            if self.send_new().await { pause().await } else { sleep(RETRY_PAUSE).await }
         }
     }
 
@@ -133,9 +128,9 @@ impl EventPublisher {
     }
 }
 
-async fn keep_logging(deferral: &mut LogDeferral) -> Infallible {
+async fn keep_logging(deferral: &mut LogDeferral, pause: impl AsyncFn()) -> Infallible {
     loop {
-        sleep(until_next_look()).await;
+        pause().await;
         log_new(deferral);
     }
 }

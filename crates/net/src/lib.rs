@@ -55,9 +55,7 @@ pub mod turns;
 pub use cluster_queries::registration::Registration;
 pub use cluster_queries::registry::ProxyRegistry;
 pub use cluster_queries::{ask_cluster, control_hello, serve_cluster_queries};
-pub use events::{
-    EVENTS_PAUSE, EventPublisher, decode_events, encode_events, host_name, record_logged, until_next_look,
-};
+pub use events::{EVENTS_PAUSE, EventPublisher, decode_events, encode_events, host_name, record_logged};
 pub use leader_contact::LeaderContact;
 pub use platform::tcp::SentSegments;
 pub use platform::{boot_id, can_cut, limit_unacknowledged, sysctl};

@@ -31,6 +31,12 @@ pub fn wall_us() -> u64 {
     u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }
 
+/// The time until the wall clock shows the next multiple of `period`. Tasks that sleep so long wake their thread together, and so
+/// do the messages of other machines.
+pub fn until_next(period: core::time::Duration) -> core::time::Duration {
+    period.saturating_sub(core::time::Duration::from_micros(wall_us() % period.as_micros().max(1) as u64))
+}
+
 /// Reads the environment variable `RINGFORT_name` in a debug build, where a test may have set it.
 pub fn test_variable(name: &str) -> Option<String> {
     cfg!(debug_assertions).then(|| std::env::var(format!("RINGFORT_{name}")).ok()).flatten()

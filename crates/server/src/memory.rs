@@ -7,6 +7,7 @@
 use ringfort_engine::shard::memory::resident::Sample;
 use ringfort_net::process::anonymous_bytes;
 use ringfort_net::system::{boot_us, spawn_thread};
+use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
@@ -19,10 +20,13 @@ const BYTES_PER_MS: u64 = 2_000_000;
 /// The shortest time between two samples is one tick of the workers, ms.
 const SAMPLE_MS_MIN: u64 = 10;
 const SAMPLE_MS_MAX: u64 = 500;
+const CALM_SAMPLE_MS: u64 = 2000;
 /// Memory is tight while less than this is left, and less than a quarter. More than that the allocator seldom wastes.
 const TIGHT_BYTES: u64 = 256 << 20;
 
 static IS_TIGHT: AtomicBool = AtomicBool::new(false);
+static IS_CALM: AtomicBool = AtomicBool::new(false);
+static SAMPLER: OnceLock<thread::Thread> = OnceLock::new();
 
 // SAFETY: This is the signature in `mimalloc.h`, and any thread may call the function at any time.
 #[expect(unsafe_code, reason = "the mimalloc crate does not wrap this function")]
@@ -34,6 +38,12 @@ unsafe extern "C" {
 #[inline]
 pub fn is_tight() -> bool {
     IS_TIGHT.load(Relaxed)
+}
+
+/// Makes the samples rare while no worker has work, unless memory is tight. The end of that takes a sample at once.
+pub(crate) fn set_calm(is_calm: bool) {
+    IS_CALM.store(is_calm, Relaxed);
+    SAMPLER.get().into_iter().for_each(thread::Thread::unpark);
 }
 
 /// Starts a thread that runs until the process ends. A worker cannot do its work, which may take 0.1 s for a gibibyte.
@@ -57,6 +67,7 @@ pub fn watch(
     mut observe: Box<dyn FnMut(Sample) + Send>,
 ) -> std::io::Result<()> {
     let watch = move || {
+        SAMPLER.get_or_init(thread::current);
         loop {
             let mut sample = Sample { now_ms: boot_us() / 1000, resident: anonymous_bytes(), limit: limit() };
             IS_TIGHT.store(sample.spare() < TIGHT_BYTES.min(sample.limit / 4).cast_signed(), Relaxed);
@@ -67,7 +78,9 @@ pub fn watch(
             }
             observe(sample);
             let full_in_ms = u64::try_from(sample.spare()).unwrap_or(0) / BYTES_PER_MS;
-            thread::sleep(Duration::from_millis(full_in_ms.clamp(SAMPLE_MS_MIN, SAMPLE_MS_MAX)));
+            let is_calm = IS_CALM.load(Relaxed) && !is_tight();
+            let ms = if is_calm { CALM_SAMPLE_MS } else { full_in_ms.clamp(SAMPLE_MS_MIN, SAMPLE_MS_MAX) };
+            thread::park_timeout(Duration::from_millis(ms));
         }
     };
     spawn_thread("memory", watch).map(drop)

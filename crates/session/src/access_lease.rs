@@ -22,6 +22,10 @@ use serde::{Deserialize, Serialize};
 pub const LEASE_US: u64 = 2_000_000;
 /// How long a node keeps a request waiting for a change. It is also the time between two renewals.
 pub const RENEW_US: u64 = 500_000;
+/// The same for a node that has nothing to do, from level 11 on.
+pub const CALM_RENEW_US: u64 = 1_000_000;
+/// The meta group is late once less than this is left of its part. Answers that come in time leave 0.7 s.
+const LATE_US: u64 = 500_000;
 /// The nodes that a holder asks while the meta group is late. A node also asks those of so many of its own groups.
 const LENDERS: usize = 10;
 const OWN_GROUPS: usize = 4;
@@ -72,6 +76,8 @@ pub struct AccessLease {
     meta_until_us: u64,
     /// The epoch of the last map, and the quorums of its meta group.
     meta_quorums: (u64, Quorums),
+    /// Whether some partition of that map has a single replica.
+    has_single_copy: bool,
     /// All quorums of that map, once they were needed.
     quorums: Option<Quorums>,
 }
@@ -87,6 +93,7 @@ impl AccessLease {
             until_us: 0,
             meta_until_us: 0,
             meta_quorums: Default::default(),
+            has_single_copy: false,
             quorums: None,
         }
     }
@@ -96,26 +103,33 @@ impl AccessLease {
         self.holder
     }
 
-    /// Whether `node` must be asked. The meta group is enough while it answers, so a large cluster needs few links.
-    pub fn needs(&self, node: &NodeId, map: &ClusterMap, now_us: u64) -> bool {
-        map.meta.peers().any(|replica| replica.node == *node)
-            || self.is_meta_late(now_us) && self.falls_back_on(node, map)
-    }
-
-    /// Whether `node` is one of the few that may lend a lease, or form a quorum with this node. If all asked all, a meta group that
-    /// is late from overload would be sent even more work.
-    fn falls_back_on(&self, node: &NodeId, map: &ClusterMap) -> bool {
-        let (Holder::Node(random) | Holder::Proxy(random)) = self.holder else { return false };
-        let mut lenders =
-            map.nodes.iter().cycle().skip(random as usize % map.nodes.len().max(1)).take(LENDERS);
-        let own =
-            map.groups.iter().filter(|group| self.own_node.iter().any(|own| group.replica_on(own).is_some()));
-        lenders.any(|lender| lender.id == *node)
-            || own.take(OWN_GROUPS).any(|group| group.replica_on(node).is_some())
+    /// The nodes that must be asked, some of them twice. The meta group is enough while it answers, so a large cluster needs few links.
+    pub fn needed<'a>(&self, map: &'a ClusterMap, now_us: u64) -> Vec<&'a NodeId> {
+        let mut nodes: Vec<_> = map.meta.peers().map(|replica| &replica.node).collect();
+        // A few others may lend a lease, or form a quorum with this node. If all asked all, a meta group that is late from overload
+        // would be sent even more work.
+        if let Holder::Node(random) | Holder::Proxy(random) = self.holder
+            && self.is_meta_late(now_us)
+        {
+            let lenders =
+                map.nodes.iter().cycle().skip(random as usize % map.nodes.len().max(1)).take(LENDERS);
+            let own = map
+                .groups
+                .iter()
+                .filter(|group| self.own_node.iter().any(|own| group.replica_on(own).is_some()));
+            nodes.extend(lenders.map(|lender| &lender.id));
+            nodes.extend(own.take(OWN_GROUPS).flat_map(|group| &group.replicas).map(|replica| &replica.node));
+        }
+        nodes
     }
 
     fn is_meta_late(&self, now_us: u64) -> bool {
-        self.meta_until_us <= now_us + LEASE_US / 2
+        self.late_at_us() <= now_us
+    }
+
+    /// When other nodes than the meta group's will be needed, unless that answers.
+    pub fn late_at_us(&self) -> u64 {
+        self.meta_until_us.saturating_sub(LATE_US)
     }
 
     /// Returns the next request to `node`, from a holder that follows `map`.
@@ -152,6 +166,7 @@ impl AccessLease {
         if self.meta_quorums.0 != map.epoch {
             (self.meta_quorums, self.quorums) = ((map.epoch, Quorums::of_groups(map, &[])), None);
             self.vouched.retain(|node, _| map.node(node).is_some());
+            self.has_single_copy = map.groups.iter().any(|group| group.replicas.len() == 1);
         }
         let vouched_us = |node: &NodeId| match self.own_node.as_ref() == Some(node) {
             true => end_us(now_us, LEASE_US),
@@ -160,7 +175,7 @@ impl AccessLease {
         self.meta_until_us = self.meta_quorums.1.latest(vouched_us);
         self.until_us = self.until_us.max(self.meta_until_us);
         // A thousand partitions take time, and each step of a move makes a map.
-        if self.is_meta_late(now_us) || map.groups.iter().any(|group| group.replicas.len() == 1) {
+        if self.is_meta_late(now_us) || self.has_single_copy {
             let quorums = self.quorums.get_or_insert_with(|| Quorums::of(map));
             self.until_us = self.until_us.max(quorums.latest(vouched_us));
         }

@@ -78,7 +78,11 @@ pub fn fetch_status(target: &Target) -> anyhow::Result<Status> {
 /// The map is inconsistent, or a missing leader may be on a node that this process has no access to.
 pub fn fetch_status_of(reply: &Value) -> anyhow::Result<Status> {
     let map = &parse_map(reply)?;
+    let silent = parking_lot::Mutex::new(crate::access::find::take_silent());
     let answers = in_parallel(&map.nodes, |node| {
+        if let Some(error) = silent.lock().remove(address_of(node)) {
+            return Err(error);
+        }
         // A host name may still resolve to an address that now belongs to another node.
         try_each_address(address_of(node), |mut client| check_id(node, query_node(&mut client)?))
     });

@@ -11,6 +11,7 @@ mod error;
 mod functions;
 mod leaders;
 pub(crate) mod leases;
+mod shared_row;
 mod sizing;
 pub mod split;
 pub mod succession;
@@ -23,6 +24,7 @@ pub use durability::{DurabilityChange, DurabilityStep};
 pub use error::MapError;
 pub use leaders::LeaderPreference;
 pub use leases::{LeaseRequest, LeaseStep, NodeLeases, TokenRange};
+pub use shared_row::MapGroup;
 pub use sizing::{Machine, PROXY_RATIO, Sizing};
 pub use worker_ports::WorkerPorts;
 
@@ -159,9 +161,9 @@ pub struct MapNode {
     pub machine: Option<Machine>,
 }
 
-/// One Raft group's replicas.
+/// The fields of a [`MapGroup`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MapGroup {
+pub struct GroupRow {
     /// Incremented when the group restarts after losing its majority. Frames of another incarnation are dropped.
     pub incarnation: u32,
     /// The replicas that the group should have, ordered by node. Its own log decides which ones actually take part.
@@ -278,7 +280,11 @@ impl ClusterMap {
 
     /// A member by its id.
     pub fn node(&self, id: &NodeId) -> Option<&MapNode> {
-        self.nodes.iter().find(|n| n.id == *id)
+        // A map for clients may list workers in place of nodes, and so be out of order.
+        match self.nodes.binary_search_by(|node| node.id.cmp(id)) {
+            Ok(at) => self.nodes.get(at),
+            Err(_) => self.nodes.iter().find(|node| node.id == *id),
+        }
     }
 
     /// The members that are not leaving, as the input of a placement.
@@ -290,7 +296,7 @@ impl ClusterMap {
 
     /// The present replicas of all partitions.
     pub fn placed(&self) -> Placement {
-        Placement { partitions: self.groups.iter().map(MapGroup::placed).collect() }
+        Placement { partitions: self.groups.iter().map(|group| group.placed()).collect() }
     }
 
     /// How many followers are sure to hold each committed write: a majority of the voters, less the leader. While
@@ -385,6 +391,10 @@ impl ClusterMap {
 
     /// Checks what the readers of a map rely on.
     fn check(&self) -> Result<(), MapError> {
+        self.check_beside(|_, _| false)
+    }
+
+    fn check_beside(&self, is_checked: impl Fn(GroupId, &MapGroup) -> bool) -> Result<(), MapError> {
         let count = self.partitions.get();
         if PartitionCount::new(count).is_none() || self.groups.len() != usize::from(count) {
             return Err(MapError::GroupCount(self.groups.len(), count));
@@ -393,7 +403,7 @@ impl ClusterMap {
             return Err(MapError::Splits);
         }
         let members: OrderedSet<&NodeId> = self.nodes.iter().map(|node| &node.id).collect();
-        for (id, group) in self.all_groups() {
+        for (id, group) in self.all_groups().filter(|(id, group)| !is_checked(*id, group)) {
             let placed =
                 group.target.iter().chain(&group.before).flat_map(|replica_set| &replica_set.replicas);
             let mut named = group.peers().map(|replica| &replica.node).chain(placed);
@@ -418,7 +428,7 @@ impl MapNode {
 impl MapGroup {
     /// Creates the first incarnation of a group with these replicas.
     pub fn new(replicas: Vec<MapReplica>, leader: NodeId) -> Self {
-        Self {
+        Self::from(GroupRow {
             incarnation: 1,
             replicas,
             leaving: Vec::new(),
@@ -436,9 +446,11 @@ impl MapGroup {
             loss_accepted_ms: None,
             cluster: ClusterState::default(),
             is_stopped: false,
-        }
+        })
     }
+}
 
+impl GroupRow {
     /// Restarts the group in a new incarnation with `replicas`, all of which are new replicas.
     ///
     /// The only founding voter is the new replica on the node of `recovery.from`, whose state it takes over. Without a

@@ -83,6 +83,8 @@ pub struct Pulse {
     pub from: Process,
     /// See [`Liveness::Stalled`].
     pub is_stalled: bool,
+    /// Whether the keeper must answer even if it has no news.
+    pub wants_answer: bool,
     /// The time until the next pulse to this keeper.
     pub next_ms: u16,
     /// The keeper's run, and the last change of its board that the sender has.
@@ -95,7 +97,7 @@ pub struct Pulse {
     pub notes: Vec<Note>,
 }
 
-framed!(Pulse { from, is_stalled, next_ms, seen, wants_all_notes, kept_version; ..notes });
+framed!(Pulse { from, is_stalled, wants_answer, next_ms, seen, wants_all_notes, kept_version; ..notes });
 
 /// A node's row of a board, with only the notes that have changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -110,7 +112,7 @@ pub struct Row {
 
 fields!(Row { process, liveness, notes });
 
-/// A keeper's answer to a pulse. Urgent news may cause one more before the next pulse.
+/// A keeper's answer to a pulse that wants one, or lacks news. Urgent news may cause one more before the next pulse.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BoardNews {
     /// The keeper.

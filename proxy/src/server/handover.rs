@@ -23,7 +23,7 @@ impl Handover {
     /// Passes a connection on once the worker's queue has room, or rejects it if the connection limit is reached.
     pub async fn admit(&self, socket: ClientSocket) {
         drop(self.worker.reserve().await);
-        admit(&self.shared, &self.worker, socket);
+        admit(&self.shared, core::slice::from_ref(&self.worker), 0, socket);
     }
 
     /// Opens a blocking connection from this process to the proxy.
@@ -39,7 +39,7 @@ impl Handover {
             // Another process may have connected first.
             if peer == client.local_addr()? {
                 socket.set_nonblocking(true)?;
-                admit(&self.shared, &self.worker, ClientSocket::plain(socket));
+                admit(&self.shared, core::slice::from_ref(&self.worker), 0, ClientSocket::plain(socket));
                 return Ok(client);
             }
         }

@@ -7,7 +7,9 @@ use super::{
     NewWorker, ProxyOptions, Running, ServerError, Shared, accept_and_fetch, accept_tls, serve_metrics,
     stay_registered,
 };
+use ringfort_net::EVENTS_PAUSE;
 use ringfort_net::directory::Directory;
+use ringfort_net::system::until_next;
 use ringfort_net::system::{boot_us, random, runtime, spawn_thread, wall_us};
 use ringfort_net::{EventPublisher, LeaderContact, host_name};
 use ringfort_session::clients::Clients;
@@ -67,7 +69,7 @@ pub fn run(options: ProxyOptions) -> Result<StopCheck, ServerError> {
                 _ = interrupt.recv() => {}
             }
         };
-        events.run_until(serve).await;
+        events.run_until(serve, async || tokio::time::sleep(until_next(EVENTS_PAUSE)).await).await;
         Ok(check)
     })
 }

@@ -48,6 +48,17 @@ pub(super) struct Worker {
     /// Whether `stop_at_us` was postponed for blocking pops.
     awaits_pops: Cell<bool>,
     process_info_due_us: Cell<u64>,
+    duty: Cell<Duty>,
+}
+
+/// Whether a worker is among those that [serve](super::serving).
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Duty {
+    Serving,
+    /// It finishes what its last clients have begun.
+    Finishing,
+    /// It has no links.
+    Spare,
 }
 
 /// A worker of a proxy before it is [started](ProxyWorker::start) on some thread.
@@ -118,6 +129,7 @@ impl ProxyWorker {
             stop_at_us: Cell::new(None),
             awaits_pops: Cell::new(false),
             process_info_due_us: Cell::new(0),
+            duty: Cell::new(Duty::Serving),
             shared,
         });
         let mut map = worker.shared.maps.subscribe();
@@ -261,12 +273,34 @@ impl Worker {
                 "writes that only their leader had acknowledged may be lost by the shutdown"
             );
         }
-        is_late
-            || clients == 0
-                && writes == 0
-                && !core.has_claims()
-                && !core.has_transactions()
-                && !core.has_unconfirmed_runs()
+        is_late || self.has_finished()
+    }
+
+    fn has_finished(&self) -> bool {
+        let core = self.core.borrow();
+        self.clients.count() == 0
+            && core.unconfirmed_writes() == 0
+            && !core.has_claims()
+            && !core.has_transactions()
+            && !core.has_unconfirmed_runs()
+    }
+
+    /// Follows the number of workers that serve. Returns whether that changes the links.
+    fn follow_duty(self: &Rc<Self>) -> bool {
+        let duty = match self.duty.get() {
+            _ if usize::from(self.number) < self.shared.serving_workers() => Duty::Serving,
+            _ if self.has_finished() => Duty::Spare,
+            Duty::Finishing => Duty::Finishing,
+            Duty::Serving | Duty::Spare => {
+                tracing::info!(
+                    worker = self.number,
+                    "the cluster has grown: the clients of this worker reconnect to another"
+                );
+                self.clients.end_input();
+                Duty::Finishing
+            }
+        };
+        (self.duty.replace(duty) == Duty::Spare) != (duty == Duty::Spare)
     }
 
     fn take_map(&self, map: &mut watch::Receiver<Option<Arc<ClusterMap>>>) {
@@ -307,7 +341,9 @@ impl Worker {
         }
         let touched = self.core.borrow_mut().take_touched();
         self.clients.send(touched.into_iter().map(|id| id.0), ());
-        if self.core.borrow_mut().take_links_changed() {
+        let has_other_links = self.core.borrow_mut().take_links_changed();
+        let has_other_duty = (has_other_links || self.duty.get() != Duty::Serving) && self.follow_duty();
+        if has_other_links || has_other_duty {
             self.keep_wanted_links();
         }
         for (meta_request, write) in self.core.borrow_mut().take_meta_requests() {
@@ -331,7 +367,8 @@ impl Worker {
         {
             self.turns.request();
         }
-        let wanted: OrderedMap<_, _> = others.into_iter().map(|wanted| (wanted.link, wanted)).collect();
+        let others = others.into_iter().filter(|_| self.duty.get() != Duty::Spare);
+        let wanted: OrderedMap<_, _> = others.map(|wanted| (wanted.link, wanted)).collect();
         let mut links = self.links.borrow_mut();
         links.retain(|id, link| {
             let keeps = wanted.get(id).is_some_and(|wanted| wanted.peer == link.peer);

@@ -96,6 +96,9 @@ fn a_proxy_that_was_cut_off_revokes_whom_it_admitted_after_the_change() {
 
     assert!(before.call("RINGFORT FAULT HEAL").starts_with('$'));
     eventually("a revoked connection", START, || equals(after.call("PING"), NOAUTH));
-    assert_eq!(after.call("SET k v"), NOAUTH);
+    // The new map may arrive before the new lease.
+    let refusal = after.call("SET k v");
+    assert!(refusal == NOAUTH || refusal.starts_with("-CLUSTERDOWN"), "{refusal}");
     eventually("a connection that still writes", START, || equals(before.call("SET k v"), "+OK\r\n"));
+    assert_eq!(after.call("SET k v"), NOAUTH);
 }

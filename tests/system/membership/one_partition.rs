@@ -35,7 +35,7 @@ fn a_fourth_node_splits_the_one_partition_and_tears_no_transaction() {
     for (name, code, part) in [("plan", 2, "the one partition splits for good"), ("apply", 0, "cluster")] {
         eventually(part, HAND_OVER, || exits_with(subcommand([name]).arg(cluster.config_path()), code, part));
     }
-    assert_eq!(partitions(&cluster), 32);
+    assert_eq!(partitions(&cluster), 16);
     cluster.wait_for_load(new);
     assert_clean(&checker.finish(&cluster));
 }

@@ -162,7 +162,7 @@ mod tests {
         while map.change.is_some() {
             let groups: Vec<_> = map.all_groups().map(|(id, group)| (id.0, group.clone())).collect();
             for (id, group) in groups {
-                arrived(map, &[(id, group.joining)]);
+                arrived(map, &[(id, group.joining.clone())]);
                 left(map, &[(id, group.leaving.iter().map(|replica| replica.id).collect())]);
             }
             advance(map);

@@ -107,7 +107,7 @@ mod tests {
         assert_eq!(shares(&map), [0, 32, 32]);
         assert_ne!(*map.meta.wanted_leader(), id(1));
         assert_eq!(map.epoch, before.epoch + 1);
-        let placed = |map: &ClusterMap| map.groups.iter().map(MapGroup::placed).collect::<Vec<_>>();
+        let placed = |map: &ClusterMap| map.groups.iter().map(|group| group.placed()).collect::<Vec<_>>();
         assert_eq!(placed(&map), placed(&before), "its replicas stay, and it is still preferred");
         assert_eq!(ClusterMap::from_json(&map.to_json()), Ok(map.clone()));
         // Draining again changes nothing.

@@ -265,6 +265,7 @@ pub(super) fn keep_only(group: &mut MapGroup, replicas: Vec<MapReplica>) {
     group.leaving.clear();
     group.lost.clear();
     // Restarting from a lost node's report would leave the group without a founder.
+    let group = &mut **group;
     group.asides.retain(|report| group.replicas.iter().any(|replica| replica.id == report.replica));
 }
 
@@ -330,7 +331,7 @@ mod tests {
     }
 
     fn quarantine(map: &mut ClusterMap, replica: usize, is_suspect: bool, end: (u64, u64)) {
-        let MapGroup { incarnation, replicas, .. } = group(map);
+        let ringfort_wire::map::GroupRow { incarnation, replicas, .. } = &**group(map);
         let reports = QuarantineReport {
             group: GROUP,
             incarnation: *incarnation,

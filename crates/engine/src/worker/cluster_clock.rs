@@ -62,6 +62,11 @@ impl ClusterClock {
         Self { status, readings: OrderedMap::new(), started_us: None, right_at_us: None }
     }
 
+    /// Whether the time is not in doubt, and the node's own clock is still near it.
+    pub(super) fn is_steady(&self, now: Now) -> bool {
+        !self.is_in_doubt() && now.wall_ms.abs_diff(self.status.time.ms(now)) <= WRONG_MS / 2
+    }
+
     /// Whether the other clocks should be read more often than usual, because the time is in doubt.
     pub(super) fn is_in_doubt(&self) -> bool {
         self.status.time.trust != Trust::Agreed || self.status.error_ms.unsigned_abs() > WRONG_MS / 2

@@ -19,6 +19,7 @@
 
 mod commands;
 mod context;
+mod doze;
 mod feeds;
 mod health;
 mod hubs;
@@ -43,6 +44,7 @@ pub use storage::{BackupPiece, BackupRead, FlushKeeper, RESERVE_END_DIVISOR};
 use crate::log::LogOptions;
 use crate::shard::limits::Limits;
 use crate::shard::raft::TICK_MS;
+use crate::shard::scripts::ScriptSettings;
 use crate::worker::Shared;
 use commands::Commands;
 use context::Context;
@@ -54,6 +56,7 @@ use replicas::Replicas;
 use reporting::Reporting;
 use ringfort_disk::Disk;
 use ringfort_ring::NodeId;
+use ringfort_store::MemoryLimit;
 use ringfort_wire::ClusterMap;
 use rounds::Rounds;
 use std::sync::Arc;
@@ -108,6 +111,14 @@ pub struct Core {
     feeds: Feeds,
     health: Health,
     reporting: Reporting,
+    /// What the replicas follow of the map, after its epoch.
+    settings: Option<(u64, MemoryLimit, ScriptSettings)>,
+    /// The number of the last slow heartbeat by the wall clock.
+    slow_beat: u64,
+    /// The last tick in which the worker was active, or any group awake.
+    worked_at: u64,
+    /// As of the last tick.
+    surroundings: Option<doze::Surroundings>,
 }
 
 impl Core {
@@ -135,10 +146,14 @@ impl Core {
             feeds: Feeds::new(&cx.shared, cx.options.worker, map),
             health: Health::of(map),
             reporting: Reporting::default(),
+            settings: None,
+            slow_beat: 0,
+            worked_at: 0,
+            surroundings: None,
             cx,
         };
         core.start_replicas(map)?;
-        core.want_links(map);
+        core.want_links(map, |_| true);
         core.feeds.load_recordings(&mut core.cx, &*disk, map);
         core.reporting.publish(&core.cx);
         Ok(core)

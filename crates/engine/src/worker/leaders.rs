@@ -44,6 +44,8 @@ pub struct Leaders {
     life: AtomicU8,
     /// Whether no keeper answers this node's pulses, so that no announcement arrives.
     is_cut_off: AtomicBool,
+    /// Rises whenever an announcement begins or ends, or a local replica follows another leader.
+    version: AtomicU64,
     /// Rises whenever the known size of a partition changes.
     sizes_version: AtomicU64,
     /// The workers that have last announced that they are busy.
@@ -91,6 +93,7 @@ impl Leaders {
             splits: 0.into(),
             life: LIFE.into(),
             is_cut_off: false.into(),
+            version: 0.into(),
             sizes_version: 0.into(),
             busy: RwLock::default(),
         }
@@ -101,10 +104,27 @@ impl Leaders {
         let mut all = self.known.write();
         if self.splits.swap(map.splits(), Ordering::Relaxed) != map.splits() {
             all.clear();
+            self.count_change(true);
         }
         self.life.store(LIFE * slowness(map), Ordering::Relaxed);
         all.resize_with(map.partitions.get().into(), Known::default);
         self.busy.write().retain(|(node, _)| map.node(node).is_some());
+    }
+
+    /// A number that changes with the known leaders.
+    pub fn version(&self) -> u64 {
+        self.version.load(Ordering::Relaxed)
+    }
+
+    fn count_change(&self, is_change: bool) {
+        if is_change {
+            self.version.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// The lifetime of an announcement, in calls of [`Self::age`].
+    pub(super) fn life(&self) -> u8 {
+        self.life.load(Ordering::Relaxed)
     }
 
     /// The number of splits that led to the partitions of the table.
@@ -204,12 +224,20 @@ impl Leaders {
                 // Announcements may arrive out of order. Ignore one from an earlier term while the later one is live.
                 Some(leader_term) if known.life != 0 && known.is_announced_after(leader_term) => {}
                 Some(leader_term) => {
-                    let node =
-                        known.announced.take().map(|(_, node)| node).filter(|node| *node == leads.node);
-                    known.announced = Some((leader_term, node.unwrap_or_else(|| leads.node.clone())));
-                    known.life = self.life.load(Ordering::Relaxed);
+                    let is_same = known
+                        .announced
+                        .as_ref()
+                        .is_some_and(|it| (it.0, &it.1) == (leader_term, &leads.node));
+                    if !is_same {
+                        known.announced = Some((leader_term, leads.node.clone()));
+                    }
+                    self.count_change(!is_same || known.life <= LIFETIME_AFTER_CLOSE);
+                    known.life = self.life();
                 }
-                None if known.is_announced_by(&leads.node) => known.life = known.life.min(after_farewell),
+                None if after_farewell < known.life && known.is_announced_by(&leads.node) => {
+                    known.life = after_farewell;
+                    self.count_change(true);
+                }
                 None => {}
             }
         }
@@ -266,6 +294,7 @@ impl Leaders {
             if leader.is_none() && known.announced <= known.followed {
                 known.life = 0;
             }
+            self.count_change(known.followed != leader);
             known.followed = leader;
         });
     }
@@ -293,30 +322,32 @@ impl Leaders {
 
     /// Records that the local replica was removed.
     pub(super) fn end_replica(&self, partition: PartitionId, splits: u8) {
-        self.update(partition, splits, |known| known.followed = None);
+        self.update(partition, splits, |known| self.count_change(known.followed.take().is_some()));
     }
 
     /// Expires the announcements of a node that is unreachable.
     pub fn forget(&self, node: &NodeId) {
-        self.known
-            .write()
-            .iter_mut()
-            .filter(|known| known.is_announced_by(node))
-            .for_each(|known| known.life = 0);
+        let mut all = self.known.write();
+        let announced = all.iter_mut().filter(|known| known.is_announced_by(node));
+        announced.for_each(|known| self.count_change(std::mem::take(&mut known.life) != 0));
     }
 
-    /// Ages the announcements of other nodes. Called every 100 ms.
-    pub(super) fn age(&self) {
+    /// Ages the announcements of other nodes. Call it every 100 ms while any may expire, and for as long as it returns `true`.
+    pub(super) fn age(&self) -> bool {
+        let mut is_counting = false;
         for known in self.known.write().iter_mut() {
-            if !known.is_announced_by(&self.own) {
-                known.life = known.life.saturating_sub(1);
+            if known.life != 0 && !known.is_announced_by(&self.own) {
+                known.life -= 1;
+                self.count_change(matches!(known.life, 0 | LIFETIME_AFTER_CLOSE));
             }
             known.leaderless_age =
                 if known.leader().is_some() { 0 } else { known.leaderless_age.saturating_add(1) };
             if known.leaderless_age >= USAGE_AGE_MAX && known.usage.take().is_some() {
                 self.sizes_version.fetch_add(1, Ordering::Relaxed);
             }
+            is_counting |= (1..USAGE_AGE_MAX).contains(&known.leaderless_age);
         }
+        is_counting
     }
 
     /// The partitions that this node leads, as the announcement of a node with one worker.
@@ -368,12 +399,12 @@ mod tests {
     #[test]
     fn a_leader_that_is_silent_unreachable_or_deposed_is_not_named() {
         let ends: [fn(&Leaders); 4] = [
-            |leaders| (0..LIFE).for_each(|_| leaders.age()),
+            |leaders| (0..LIFE).for_each(|_| _ = leaders.age()),
             |leaders| leaders.forget(&NodeId("n2".into())),
             |leaders| leaders.follow(P, 0, None),
             |leaders| {
                 leaders.receive(&leads("n2", None), 0);
-                (0..LIFETIME_AFTER_CLOSE).for_each(|_| leaders.age());
+                (0..LIFETIME_AFTER_CLOSE).for_each(|_| _ = leaders.age());
             },
         ];
         for end in ends {
@@ -383,7 +414,7 @@ mod tests {
             end(&leaders);
             assert_eq!(leaders.of(P, &map), None);
             assert!(leaders.is_changing(P, None, &map));
-            (0..CHANGE_AGE_MAX).for_each(|_| leaders.age());
+            (0..CHANGE_AGE_MAX).for_each(|_| _ = leaders.age());
             assert!(!leaders.is_changing(P, None, &map));
             leaders.receive(&said, 0);
             assert_eq!(leaders.of(P, &map), Some(&said.node));

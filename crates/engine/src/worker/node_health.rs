@@ -41,7 +41,10 @@ pub struct WorkerHealth {
 
 /// The last report of each worker.
 #[derive(Debug)]
-pub struct NodeHealth(Vec<Report>);
+pub struct NodeHealth {
+    reports: Vec<Report>,
+    is_cpu_excused: AtomicBool,
+}
 
 #[derive(Debug, Default)]
 struct Report {
@@ -55,37 +58,45 @@ struct Report {
 
 impl NodeHealth {
     pub(super) fn new(workers: u16) -> Self {
-        Self((0..workers).map(|_| Report::default()).collect())
+        Self { reports: (0..workers).map(|_| Report::default()).collect(), is_cpu_excused: false.into() }
     }
 
     /// Why the node is slow; `None` if it is not.
     pub fn slow_reason(&self) -> Option<SlowReason> {
-        let number = self.0.iter().map(|report| report.reason.load(Relaxed)).max()?;
+        let number = self.reports.iter().map(|report| report.reason.load(Relaxed)).max()?;
         SlowReason::ALL.into_iter().find(|reason| *reason as u8 == number)
     }
 
     /// The age of the oldest write that is not synced; 0 if there is none.
     pub fn unsynced_ms(&self, now_us: u64) -> u64 {
-        let times = self.0.iter().map(|report| report.unsynced_since_us.load(Relaxed));
+        let times = self.reports.iter().map(|report| report.unsynced_since_us.load(Relaxed));
         times.filter(|us| *us != 0).min().map_or(0, |us| now_us.saturating_sub(us) / 1000)
     }
 
+    /// Sets whether the node keeps its leaders although it waits for a CPU.
+    pub fn excuse_cpu(&self, is_excused: bool) {
+        self.is_cpu_excused.store(is_excused, Relaxed);
+    }
+
     pub(super) fn fitness(&self) -> Fitness {
-        match self.slow_reason() {
+        let is_excused =
+            |reason: &SlowReason| *reason == SlowReason::Cpu && self.is_cpu_excused.load(Relaxed);
+        let is_losing = |report: &Report| report.is_nearly_slow.load(Relaxed);
+        match self.slow_reason().filter(|reason| !is_excused(reason)) {
             Some(_) => Fitness::Slow,
-            None if self.0.iter().any(|report| report.is_nearly_slow.load(Relaxed)) => Fitness::NearlySlow,
+            None if self.reports.iter().any(is_losing) => Fitness::NearlySlow,
             None => Fitness::Fit,
         }
     }
 
     /// Whether the node is slow only because of what it lost earlier.
-    pub(super) fn is_recovering(&self) -> bool {
-        self.slow_reason().is_some() && !self.0.iter().any(|report| report.keeps_losing.load(Relaxed))
+    pub fn is_recovering(&self) -> bool {
+        self.slow_reason().is_some() && !self.reports.iter().any(|report| report.keeps_losing.load(Relaxed))
     }
 
     /// Replaces the report of a worker.
     pub fn publish(&self, worker: u16, health: WorkerHealth) {
-        let report = &self.0[usize::from(worker)];
+        let report = &self.reports[usize::from(worker)];
         report.reason.store(health.reason.map_or(0, |reason| reason as u8), Relaxed);
         report.is_nearly_slow.store(!health.is_calm, Relaxed);
         report.keeps_losing.store(health.keeps_losing, Relaxed);

@@ -67,6 +67,8 @@ pub struct Shared {
     pub has_disk: bool,
     /// Signals that a peer has refused a link or has another cluster id, as the nodes of a recovered or unrelated cluster do.
     pub turned_away: Notify,
+    /// Signals that something goes on, so that the main thread must look at the node often.
+    pub stirred: Notify,
     /// The replicas that have diverged from their majority and must not run, by group id. The node stores this list.
     pub diverged: Mutex<OrderedMap<u16, u64>>,
     /// The keys by which `ringfort plan` compares a config file with the one that this node has read.
@@ -86,6 +88,8 @@ pub struct Shared {
     /// This node's notes, and what the boards say of the other nodes.
     pub pulse: Arc<super::pulse::SharedPulse>,
     pub(super) memory: Arc<NodeMemory>,
+    /// The node's budget by the map, after the epoch and the version of the sizes that it was computed for.
+    budget: Mutex<((u64, u64), u64)>,
     pub(super) splits: NodeSplits,
     pub(super) lease: SharedLease,
     /// Whether this node may vote in the meta group.
@@ -153,6 +157,8 @@ impl Shared {
             skips: Vec::new(),
             has_disk: true,
             turned_away: Notify::new(),
+            stirred: Notify::new(),
+            budget: Mutex::default(),
             diverged: Mutex::default(),
             started_with: OnceLock::new(),
             state: AtomicU8::new(NodeState::Loading as u8),
@@ -221,8 +227,13 @@ impl Shared {
 
     /// The logical bytes that the node's replicas may hold together; 0 if there is no limit.
     pub fn budget_bytes(&self) -> u64 {
-        let of_map =
-            self.map().map_or(0, |map| budget::of_node(&map, &self.node, &self.leaders.sizes(map.splits())));
+        let of_map = self.map().map_or(0, |map| {
+            let (mut known, versions) = (self.budget.lock(), (map.epoch, self.leaders.sizes_version()));
+            if known.0 != versions {
+                *known = (versions, budget::of_node(&map, &self.node, &self.leaders.sizes(map.splits())));
+            }
+            known.1
+        });
         let allowed = self.memory.resident.allowed_bytes().max(1);
         if of_map == 0 && self.memory.resident.is_short() { allowed } else { of_map.min(allowed) }
     }

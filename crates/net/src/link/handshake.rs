@@ -29,6 +29,7 @@ const NOT_ENCRYPTED: &str = "the link is not encrypted, although there is a peer
 ///
 /// Each address gets its own timeout of `time`, and so does the first lookup of the name. A slower lookup continues in
 /// the background, and a later call uses its result. The wait for a [turn](queue) does not count, and may take as long again.
+/// While other handshakes are slow, this one gets more time too.
 ///
 /// # Errors
 /// The name has no known address, or no address works. A [refusal](crate::peer::is_refusal) takes precedence over other
@@ -57,7 +58,9 @@ pub async fn connect_within(
         check(&ack)?;
         Ok((link, ack))
     };
-    resolver().connect(address, time, time.saturating_mul(2), attempt).await
+    resolver()
+        .connect(address, time, time.saturating_mul(2).saturating_add(queue::PATIENCE_MAX), attempt)
+        .await
 }
 
 async fn open(
@@ -78,7 +81,7 @@ async fn open(
         let ack = initiate(&mut link, hello.clone(), secret).await?;
         Ok((link, ack))
     };
-    queue::in_turn(address, time.min(queue::WAIT_MAX), async { timeout(time, handshake).await? }).await
+    queue::in_turn(address, time.min(queue::WAIT_MAX), queue::patiently(time, handshake)).await
 }
 
 fn is_about_secret(error: &io::Error) -> bool {

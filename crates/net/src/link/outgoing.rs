@@ -69,6 +69,7 @@ pub struct OutgoingLink {
     kept_bytes: usize,
     /// The connection's counters when they were last taken.
     segments: Cell<SentSegments>,
+    has_sent_since: Cell<bool>,
 }
 
 impl OutgoingLink {
@@ -81,6 +82,7 @@ impl OutgoingLink {
             is_ended: Cell::new(false),
             kept_bytes,
             segments: Cell::default(),
+            has_sent_since: Cell::new(false),
         }
     }
 
@@ -93,6 +95,7 @@ impl OutgoingLink {
             output.compact();
         }
         append(&mut output.bytes);
+        self.has_sent_since.set(true);
         if let Some(stream) = &*self.stream.borrow() {
             while !output.unsent().is_empty() {
                 match stream.try_write(output.unsent()) {
@@ -119,6 +122,7 @@ impl OutgoingLink {
     ) {
         let Some(stream) = &*self.stream.borrow() else { return };
         let mut output = self.output.borrow_mut();
+        self.has_sent_since.set(true);
         // Ignore a write error here: the task sees it too, and closes the connection.
         let sent = if output.unsent().is_empty() { write(stream).unwrap_or(0) } else { 0 };
         if sent < frames.len() {
@@ -139,8 +143,12 @@ impl OutgoingLink {
         self.stream.borrow().is_some().then(|| self.output.borrow().unsent().len())
     }
 
-    /// Returns what became of the segments since the last call, by a system call. `None` if that is not known.
+    /// Returns what became of the segments since the last call, by a system call. `None` if that is not known, or the link
+    /// has had nothing to send.
     pub fn take_sent_segments(&self) -> Option<SentSegments> {
+        if !self.has_sent_since.take() {
+            return None;
+        }
         let total = SentSegments::of(self.stream.borrow().as_ref()?.tcp())?;
         Some(total.since(self.segments.replace(total)))
     }

@@ -1,4 +1,4 @@
-//! Lets a process run only a few handshakes at a time.
+//! Lets a process run only a few handshakes at a time, and gives them more time while others have needed it.
 //!
 //! When many nodes start on few cores, handshakes that all begin at once all end after their timeouts, and begin again.
 
@@ -6,14 +6,21 @@ use core::net::SocketAddr;
 use core::time::Duration;
 use parking_lot::Mutex;
 use ringfort_ordered::OrderedMap;
+use std::io;
 use std::sync::{Arc, Weak};
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// The places for handshakes, each with another address. So one peer that is paused cannot take them all.
 static PLACES: Semaphore = Semaphore::const_new(4);
 /// The lock of each address with which a handshake runs or waits.
 static ADDRESSES: Mutex<OrderedMap<SocketAddr, Weak<tokio::sync::Mutex<()>>>> = Mutex::new(OrderedMap::new());
+
+/// The longest handshake that has succeeded lately, and its end. A paused peer completes none, and so is given up as soon as ever.
+static LONGEST: Mutex<Option<(Duration, Instant)>> = Mutex::new(None);
+const REMEMBERED: Duration = Duration::from_secs(5);
+/// The most time that a handshake gets because of others.
+pub(super) const PATIENCE_MAX: Duration = Duration::from_secs(3);
 
 /// A handshake that takes longer gives up its place, and goes on.
 const PLACE_TIME: Duration = Duration::from_millis(250);
@@ -30,6 +37,30 @@ pub(super) async fn in_turn<T>(address: SocketAddr, wait: Duration, handshake: i
     }
     drop(place);
     handshake.await
+}
+
+/// Gives a `handshake` its `time`, or several times that of the longest recent one.
+pub(super) async fn patiently<T>(
+    time: Duration,
+    handshake: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    let longest = || {
+        LONGEST.lock().filter(|(_, at)| at.elapsed() < REMEMBERED).map_or(Duration::ZERO, |(took, _)| took)
+    };
+    let (started, mut handshake) = (Instant::now(), core::pin::pin!(handshake));
+    let deadline = || started + time.max(PATIENCE_MAX.min(8 * longest()));
+    loop {
+        match timeout_at(deadline(), &mut handshake).await {
+            Ok(outcome) => {
+                if outcome.is_ok() && longest() < started.elapsed() {
+                    *LONGEST.lock() = Some((started.elapsed(), Instant::now()));
+                }
+                return outcome;
+            }
+            Err(elapsed) if deadline() <= Instant::now() => return Err(elapsed.into()),
+            Err(_) => {}
+        }
+    }
 }
 
 fn lock_of(address: SocketAddr) -> Arc<tokio::sync::Mutex<()>> {

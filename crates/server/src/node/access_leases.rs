@@ -4,10 +4,10 @@ use super::control::Control;
 use anyhow::Context as _;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_net::access_lease::{LeaseKeeper, LeasedPort};
-use ringfort_net::system::spawn_local;
+use ringfort_net::system::{spawn_local, until_next};
 use ringfort_resp::level::{FIRST, OLDEST_SERVED};
 use ringfort_ring::NodeId;
-use ringfort_session::access_lease::{AccessReport, Grant, Grants, LeaseRequest, RENEW_US};
+use ringfort_session::access_lease::{AccessReport, CALM_RENEW_US, Grant, Grants, LeaseRequest, RENEW_US};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -66,7 +66,9 @@ impl Control {
             }
         };
         if request.may_wait {
-            let _ = tokio::time::timeout(Duration::from_micros(RENEW_US), changed).await;
+            // All holders are answered in one wake-up, and each gets all its answers in one.
+            let period_us = if self.is_calm() { CALM_RENEW_US } else { RENEW_US };
+            let _ = tokio::time::timeout(until_next(Duration::from_micros(period_us)), changed).await;
         }
         // Read the clock first: the grant says that the map was the node's newest at that time.
         let now_us = now_us();

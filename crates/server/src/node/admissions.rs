@@ -28,7 +28,8 @@ impl Control {
             control.shared.clients.suspend_admissions(false);
             drop(resumed);
             while !has_majority {
-                tokio::time::sleep(SURVEY_INTERVAL).await;
+                // All nodes of a large cluster may be asking the same few.
+                tokio::time::sleep(SURVEY_INTERVAL * control.config.nodes.len().div_ceil(8) as u32).await;
                 has_majority = control.take_current_access().await;
             }
         });

@@ -62,6 +62,7 @@ pub(super) struct Control {
     pub(super) metrics: Arc<super::metrics::Metrics>,
     /// The last invitation of a cluster that has this node as a new member.
     pub(super) invitation: watch::Sender<Option<Invitation>>,
+    pub(super) looks: super::looks::Looks,
     /// The workers' input queues. Empty until the workers run.
     pub(super) inboxes: RefCell<Vec<Arc<Inbox>>>,
 }

@@ -3,6 +3,7 @@
 //! All of this runs on the main thread, and reads only what the workers publish anyway.
 
 mod clock;
+mod cpu;
 mod divergence;
 mod file;
 mod leaders;
@@ -15,7 +16,7 @@ use leaders::LeaderChanges;
 use peers::Peers;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_net::system::spawn_local;
-use ringfort_net::{EVENTS_PAUSE, EventPublisher, until_next_look};
+use ringfort_net::{EVENTS_PAUSE, EventPublisher};
 use ringfort_session::{Episode, Event, EventKind, journal};
 use ringfort_wire::MetaChange;
 use ringfort_wire::hello::Hello;
@@ -27,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 /// How long a stop waits for the last events to be sent and stored.
 const FINISH_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -57,14 +58,16 @@ pub(super) fn start(control: &Rc<Control>, folder: Option<&Path>) {
     let publisher =
         EventPublisher::new(Arc::<super::metrics::Metrics>::clone(&control.metrics), control.hello());
     let is_finished = control.events.is_finished.subscribe();
+    let looking = Rc::clone(control);
     control.events.keeper.set(Some(spawn_local(async move {
+        let next_look = async || looking.next_look().await;
         let finished = async { drop(is_finished.clone().changed().await) };
         let kept = async {
             if let Some(file) = file {
-                file.keep(is_finished.clone()).await;
+                file.keep(is_finished.clone(), &next_look).await;
             }
         };
-        tokio::join!(publisher.run_until(finished), kept);
+        tokio::join!(publisher.run_until(finished, &next_look), kept);
     })));
     spawn_local(observe(Rc::clone(control)));
 }
@@ -107,14 +110,14 @@ async fn observe(control: Rc<Control>) {
     shared.newer_than(0).await;
     let Some(mut map) = shared.map() else { return };
     let (mut peers, mut leaders) = (Peers::default(), LeaderChanges::default());
-    let mut checked = Instant::now();
-    let mut is_clock_wrong = false;
+    let (mut checked, mut shortage) = (Instant::now(), cpu::CpuShortage::default());
+    let (mut is_clock_wrong, mut seen_versions) = (false, None);
     let mut current_from = Instant::now();
     peers.follow(&map, &control.node);
     moves::zones(&map, now_ms()).for_each(Event::record);
     loop {
         let slept = Instant::now();
-        sleep(until_next_look()).await;
+        control.next_look().await;
         if slept.elapsed() > PAUSE_MAX || control.metrics.contact.is_cut_off() && peers.are_all_lost() {
             current_from = Instant::now() + CATCH_UP;
         }
@@ -131,16 +134,29 @@ async fn observe(control: Rc<Control>) {
         control.post_condition();
         peers.read_notes(&map, &control);
         *shared.absent_peers.lock() = peers.absent();
+        let own = match shared.health.slow_reason() {
+            None => cpu::Own::Fit,
+            Some(_) if shared.health.is_recovering() => cpu::Own::Recovering,
+            Some(_) => cpu::Own::Waiting,
+        };
+        let boot_ms = SystemClock.now().boot_us / 1000;
+        shared.health.excuse_cpu(shortage.update(own, peers.waiting_for_cpu(), map.nodes.len(), boot_ms));
         clock::record_change(shared, &mut is_clock_wrong);
         if has_missed_some {
             leaders = LeaderChanges::default();
         }
-        let current = map.partitions.iter().map(|partition| shared.leaders.of(partition, &map));
+        let versions = Some((map.epoch, shared.leaders.version())).filter(|_| !has_missed_some);
+        let is_same = std::mem::replace(&mut seen_versions, versions) == versions && versions.is_some();
+        let current = map
+            .partitions
+            .iter()
+            .take_while(|_| !is_same)
+            .map(|partition| shared.leaders.of(partition, &map));
         if let Some(event) = leaders.update(current, &map, |node| peers.problem_of(node, &control), now_ms())
         {
             event.record();
         }
-        if checked.elapsed() >= CHECK_INTERVAL {
+        if checked.elapsed() + EVENTS_PAUSE / 2 >= CHECK_INTERVAL {
             checked = Instant::now();
             control.post_progress();
             divergence::record(&control, &mut diverged);

@@ -35,6 +35,8 @@ struct Search {
     /// The meta group of the cluster that was last heard of.
     voters: Vec<PeerAddress>,
     rounds: usize,
+    /// The probes so far of the nodes behind the first.
+    probed: usize,
     /// The nodes that have answered their last probe.
     answered: OrderedSet<NodeId>,
     /// The last reason of each node that has refused a link.
@@ -49,7 +51,15 @@ impl Search {
         let mut others: Vec<_> = config.nodes.iter().filter(|node| node.id != *own).map(address).collect();
         sort::by(&mut others, Ord::cmp);
         let (answered, refusals) = Default::default();
-        Self { others, voters: Vec::new(), rounds: 0, answered, refusals, has_found_cluster: false }
+        Self {
+            others,
+            voters: Vec::new(),
+            rounds: 0,
+            probed: 0,
+            answered,
+            refusals,
+            has_found_cluster: false,
+        }
     }
 
     /// Makes the next rounds begin with these voters. The file's addresses count before theirs, which may be out of date.
@@ -72,9 +82,11 @@ impl Search {
         match self.others.split_first().filter(|(first, _)| first.node < *own) {
             Some((first, rest)) => {
                 nodes.push(first.clone());
-                nodes.extend(
-                    rotated(rest, (self.rounds - 1) * (PROBED_MAX - 1)).into_iter().take(PROBED_MAX - 1),
-                );
+                // While the first node answers, it searches for all, and a large file's other nodes are needed only as a check.
+                let is_found = self.answered.contains(&first.node) && PROBED_MAX < rest.len();
+                let count = if is_found { 1 } else { PROBED_MAX - 1 };
+                nodes.extend(rotated(rest, self.probed).into_iter().take(count));
+                self.probed += count;
             }
             None => nodes.extend(self.others.iter().cloned()),
         }

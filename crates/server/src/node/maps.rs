@@ -3,6 +3,7 @@
 use super::control::{Control, PROBE_TIMEOUT};
 use ringfort_engine::failpoint::{self, Point};
 use ringfort_net::event;
+use ringfort_net::system::until_next;
 use ringfort_ring::NodeId;
 use ringfort_wire::frame::{self, MAP_WAIT_MS_MAX};
 use ringfort_wire::{ClusterMap, FrameKind, WireError};
@@ -39,7 +40,9 @@ impl Control {
     ) -> Result<(), WireError> {
         let mut r = frame::Reader::new(question, "question for the map");
         let (epoch, wait) = (r.u64()?, Duration::from_millis(r.u32()?.min(MAP_WAIT_MS_MAX).into()));
-        let deadline = Instant::now() + wait;
+        // The nodes ask again at once, so their answers may as well share a wake-up.
+        let deadline =
+            Instant::now() + if wait == MAP_WAIT && !asker.is_empty() { until_next(wait) } else { wait };
         let _ = timeout_at(deadline, self.shared.newer_than(epoch)).await;
         if let Some(base) = sent.as_ref().filter(|base| base.epoch == epoch) {
             let concerning = async {

@@ -16,6 +16,7 @@ mod key_history;
 mod leaders;
 mod lifecycle;
 mod listeners;
+mod looks;
 mod maps;
 mod memory;
 mod metrics;

@@ -3,8 +3,8 @@
 use super::control::Control;
 use ringfort_engine::shard::GroupStatus;
 use ringfort_engine::worker::shared::Shared;
+use ringfort_net::EVENTS_PAUSE;
 use ringfort_net::system::spawn_local;
-use ringfort_net::{EVENTS_PAUSE, until_next_look};
 use std::rc::Rc;
 
 impl Control {
@@ -13,7 +13,7 @@ impl Control {
         let contact = &self.metrics.contact;
         let mut settling = spawn_local(Rc::clone(&self).settle());
         loop {
-            tokio::time::sleep(until_next_look()).await;
+            self.next_look().await;
             let was_cut_off = contact.is_cut_off();
             // Time in which this thread did not run does not count: the workers may have had no CPU either.
             contact.record(knows_leader(&self.shared), EVENTS_PAUSE);

@@ -2,13 +2,14 @@
 
 use super::metrics::Metrics;
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_net::system::until_next;
 use ringfort_session::journal;
 use std::sync::Arc;
 use std::time::Duration;
 
-const INTERVAL: Duration = Duration::from_millis(500);
+const INTERVAL: Duration = Duration::from_secs(1);
 /// For how many intervals a port counts as refusing after it has got room again.
-const LINGER_INTERVALS: u8 = 10;
+const LINGER_INTERVALS: u8 = 5;
 
 /// The refusals of one port.
 #[derive(Default)]
@@ -22,7 +23,7 @@ pub(super) async fn watch(metrics: Arc<Metrics>) {
     let shared = &metrics.shared;
     let mut refusals = [Refusals::default(), Refusals::default()];
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(until_next(INTERVAL)).await;
         let ports = [("cluster", Some(&shared.clients)), ("proxy", metrics.proxy.get())];
         let mut refusing = journal().refusing(SystemClock.now().wall_ms);
         // Only separate proxies are judged by their events. Each node answers for itself, and knows which port is full.
@@ -59,6 +60,6 @@ mod tests {
         let mut refusals = Refusals::default();
         assert!(!refusals.update(0, true));
         assert!((0..100).all(|_| refusals.update(1, true)));
-        assert_eq!((0..100).filter(|_| refusals.update(1, false)).count(), 9);
+        assert_eq!((0..100).filter(|_| refusals.update(1, false)).count(), 4);
     }
 }

@@ -6,6 +6,7 @@
 use super::control::Control;
 use parking_lot::Mutex;
 use ringfort_engine::shard::GroupStatus;
+use ringfort_net::link::Link;
 use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, FrameKind, frame};
@@ -30,7 +31,7 @@ type LogEnds = OrderedMap<u16, u64>;
 impl Control {
     /// Runs until each of this node's replicas in the map has been in sync once.
     pub(super) async fn settle(self: Rc<Self>) {
-        let (mut settled, mut ends) = (OrderedSet::new(), LogEnds::new());
+        let (mut settled, mut ends, mut links) = (OrderedSet::new(), LogEnds::new(), OrderedMap::new());
         while let Some(map) = self.shared.map() {
             let mut statuses = self.shared.statuses();
             settled.extend(
@@ -52,7 +53,7 @@ impl Control {
             for leader in
                 statuses.iter().filter_map(|status| status.leader.as_ref()).collect::<OrderedSet<_>>()
             {
-                let Ok(reported) = self.query_log_ends(&map, leader).await else { continue };
+                let Ok(reported) = self.query_log_ends(&map, leader, &mut links).await else { continue };
                 let led = statuses.iter().filter(|status| status.leader.as_ref() == Some(leader));
                 ends.extend(led.filter_map(|status| Some((status.id.0, *reported.get(&status.id.0)?))));
             }
@@ -70,16 +71,26 @@ impl Control {
             .collect()
     }
 
-    async fn query_log_ends(&self, map: &ClusterMap, leader: &NodeId) -> anyhow::Result<LogEnds> {
+    /// Keeps the link among `links` for the next round.
+    async fn query_log_ends(
+        &self,
+        map: &ClusterMap,
+        leader: &NodeId,
+        links: &mut OrderedMap<NodeId, Link>,
+    ) -> anyhow::Result<LogEnds> {
         if *leader == self.node {
             return Ok(self.log_ends());
         }
-        let (mut stream, _) = self.connect(map, leader).await?;
+        let mut stream = match links.remove(leader) {
+            Some(link) => link,
+            None => self.connect(map, leader).await?.0,
+        };
         let mut bytes = Vec::new();
         frame::put(&mut bytes, FrameKind::LogEnds, |_| {});
         stream.write_all(&bytes).await?;
         let kind = tokio::time::timeout(ANSWER_TIMEOUT, stream.read_frame(&mut bytes)).await??;
         anyhow::ensure!(kind == FrameKind::LogEnds, "an answer of another kind");
+        links.insert(leader.clone(), stream);
         Ok(serde_json::from_slice(&bytes)?)
     }
 }

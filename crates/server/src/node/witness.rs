@@ -1,7 +1,7 @@
 //! Remembers how far the data folders of the other members have got, so that one which is put back is noticed after a
 //! reboot too (`docs/internals/folders.md`).
 //!
-//! A node announces each new run to all members, and then posts its progress for the pulse every second. A starting
+//! A node announces each new run to the keepers, and then posts its progress for the pulse every second. A starting
 //! node asks what they remember. A link carries this in a frame of the kind `FolderReport`: the request
 //! holds the sender's [`Progress`] or `null`, and the answer a [`Report`], both as JSON.
 
@@ -65,8 +65,22 @@ pub(super) struct Answer {
 impl Control {
     /// Asks all other members of `map` about their folders and this one. Those that stay silent are left out.
     pub(super) async fn ask_about_folders(&self, map: &ClusterMap) -> OrderedMap<NodeId, Answer> {
+        self.ask_some_about_folders(map, |_| true).await
+    }
+
+    /// Tells the keepers of a new run at once. The other members learn of it from their boards.
+    pub(super) async fn announce_run(&self, map: &ClusterMap) {
+        let keepers = map.keepers();
+        self.ask_some_about_folders(map, |node| !map.has_pulse() || keepers.contains(&node)).await;
+    }
+
+    async fn ask_some_about_folders(
+        &self,
+        map: &ClusterMap,
+        is_asked: impl Fn(&NodeId) -> bool,
+    ) -> OrderedMap<NodeId, Answer> {
         let mut addresses = self.config.peer_addresses(map);
-        addresses.retain(|at| at.node != self.node);
+        addresses.retain(|at| at.node != self.node && is_asked(&at.node));
         let mut running: Vec<_> =
             addresses.iter().map(|at| Box::pin(self.ask_about_folder(map, at))).collect();
         let mut answers = OrderedMap::new();

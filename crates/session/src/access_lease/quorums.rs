@@ -8,7 +8,7 @@ use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::{MapGroup, MapReplica};
 
-/// The voters of a group, as indices of the map's nodes.
+/// The voters of a group, as indices of the nodes.
 type Voters = OrderedSet<usize>;
 
 /// The quorums of one map.
@@ -26,8 +26,10 @@ impl Quorums {
 
     /// Only the quorums of the meta group and of `groups`.
     pub(super) fn of_groups(map: &ClusterMap, groups: &[MapGroup]) -> Self {
-        let nodes: Vec<_> = map.nodes.iter().map(|node| node.id.clone()).collect();
-        let indices = map.nodes.iter().map(|node| &node.id).zip(0..).collect();
+        let members = map.nodes.iter().map(|node| &node.id);
+        let members =
+            members.filter(|node| !groups.is_empty() || map.meta.peers().any(|peer| peer.node == **node));
+        let (nodes, indices) = (members.clone().cloned().collect(), members.zip(0..).collect());
         // Under node leases no partition serves without the meta group anyway.
         let partitions = groups.iter().filter(|_| !map.empties_lost_partitions());
         let partitions = partitions.flat_map(|group| voters(group, &indices)).collect();
@@ -37,10 +39,12 @@ impl Quorums {
     /// The latest time that all nodes of some quorum reach.
     pub(super) fn latest(&self, time_of: impl Fn(&NodeId) -> u64) -> u64 {
         let times: Vec<_> = self.nodes.iter().map(time_of).collect();
-        let of_majority = |voters: &Voters| {
-            reached_by(voters.len() / 2 + 1, voters.iter().map(|node| times[*node]).collect())
+        let improve = |best: u64, voters: &Voters| {
+            let (majority, times) = (voters.len() / 2 + 1, voters.iter().map(|node| times[*node]));
+            let is_better = majority <= times.clone().filter(|time| best < *time).count();
+            if is_better { reached_by(majority, times.collect()) } else { best }
         };
-        let of_any = |groups: &OrderedSet<Voters>| groups.iter().map(of_majority).max().unwrap_or(0);
+        let of_any = |groups: &OrderedSet<Voters>| groups.iter().fold(0, improve);
         of_any(&self.meta).max(of_any(&self.partitions).min(reached_by(2, times.clone())))
     }
 

@@ -12,7 +12,10 @@ fn node(n: u64) -> NodeId {
 /// Three nodes, of which each has the only copy of some partitions.
 fn one_copy() -> ClusterMap {
     let mut map = testing::map(3, 16);
-    map.groups.iter_mut().for_each(|group| group.replicas.retain(|replica| replica.node == group.leader));
+    map.groups
+        .iter_mut()
+        .map(|group| &mut **group)
+        .for_each(|group| group.replicas.retain(|replica| replica.node == group.leader));
     map
 }
 
@@ -47,20 +50,20 @@ fn the_majority_of_a_partition_needs_no_meta_group() {
 #[test]
 fn other_nodes_are_asked_only_while_the_meta_group_is_late() {
     let (map, mut lease) = (testing::map(7, 16), AccessLease::new(1, None));
-    let needs = |lease: &AccessLease, now_us| [1, 5].map(|n| lease.needs(&node(n), &map, now_us));
+    let needs = |lease: &AccessLease, now_us| [1, 5].map(|n| lease.needed(&map, now_us).contains(&&node(n)));
     [5, 6].iter().for_each(|n| lease.receive(&node(*n), VOUCH, 0, &map));
     lease.renew(&map, 0);
     assert_eq!(needs(&lease, 0), [true, true]);
     [1, 2].iter().for_each(|n| lease.receive(&node(*n), VOUCH, 0, &map));
     lease.renew(&map, 0);
-    assert_eq!((needs(&lease, 0), needs(&lease, LEASE_US / 2)), ([true, false], [true, true]));
+    assert_eq!((needs(&lease, 0), needs(&lease, LEASE_US - LATE_US)), ([true, false], [true, true]));
 }
 
 #[test]
 fn a_large_cluster_without_its_meta_group_asks_few_nodes_and_each_node_keeps_its_lease() {
     let map = testing::map(60, 64);
     let mut lease = AccessLease::new(20, Some(node(50)));
-    let asked = Vec::from_iter((4..=60).map(node).filter(|other| lease.needs(other, &map, 0)));
+    let asked = Vec::from_iter((4..=60).map(node).filter(|other| lease.needed(&map, 0).contains(&other)));
     assert!(asked.len() <= LENDERS + 3 * OWN_GROUPS, "{asked:?}");
     asked.iter().for_each(|other| lease.receive(other, VOUCH, 0, &map));
     assert_eq!(lease.renew(&map, 0), HELD_US);

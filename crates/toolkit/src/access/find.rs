@@ -32,6 +32,7 @@ pub(crate) use identity::choose;
 pub use identity::{Answer, OtherCluster, OtherName, SeveralClusters, adopt, check_map, description, forget};
 pub(crate) use json::query_node;
 pub use json::{decode, decode_map, query, query_json, query_map};
+pub(crate) use search::take_silent;
 pub use search::{
     Connections, Process, allow_old_levels, check_new_addresses, map_from, map_of, maps_of, proxy_address,
 };

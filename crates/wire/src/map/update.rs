@@ -53,8 +53,17 @@ impl ClusterMap {
         self.change.is_none()
             || (self.nodes.len(), self.groups.len()) != (base.nodes.len(), base.groups.len())
             || self.nodes.iter().zip(&base.nodes).any(|(new, old)| new.id.0 == node && new != old)
-            || groups.any(|(new, old)| (has_replica(new) || has_replica(old)) && new != old)
+            || groups.any(|(new, old)| new != old && (has_replica(new) || has_replica(old)))
             || self.rest() != base.rest()
+    }
+
+    /// Whether only steps of a running change of the members lie between `base` and this map, which leave all but some partitions as
+    /// they were.
+    pub fn is_step_after(&self, base: &Self) -> bool {
+        self.change.is_some()
+            && self.groups.len() == base.groups.len()
+            && self.nodes == base.nodes
+            && self.rest() == base.rest()
     }
 
     /// Applies an update to this map; `None` if `bytes` are a whole map.
@@ -72,7 +81,8 @@ impl ClusterMap {
         (map.epoch, map.next_replica) = (parts.epoch, parts.next_replica);
         let lists = patched(&self.nodes, parts.nodes).zip(patched(&self.groups, parts.groups));
         (map.nodes, map.groups) = lists.filter(|_| parts.base == self.epoch).ok_or(MapError::OtherBase)?;
-        map.check().map(|()| map)
+        let has_same_nodes = map.nodes == self.nodes;
+        map.check_beside(|id, group| has_same_nodes && self.group(id) == Some(group)).map(|()| map)
     }
 
     /// A copy without all that [`Parts`] carries.

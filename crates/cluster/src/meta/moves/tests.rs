@@ -305,7 +305,7 @@ fn a_move_whose_receiver_is_lost_is_turned_round() {
     let [votes, left] = moving[..] else { panic!("two") };
     let group = |map: &ClusterMap, id| map.group(GroupId(id)).unwrap().clone();
     let there = group(&map, votes);
-    arrived(&mut map, &[(votes, there.returned)]);
+    arrived(&mut map, &[(votes, there.returned.clone())]);
     replace::left(&mut map, &[(votes, vec![there.leaving[0].id])]);
     advance(&mut map);
     assert!(group(&map, votes).is_settled());
@@ -399,7 +399,7 @@ fn lost_receivers_hold_nothing_up() {
 fn a_group_that_was_to_shrink_to_a_lost_node_grows_again() {
     for numbers in [&[1, 2, 3][..], &[2], &[4]] {
         let mut map = sample_map();
-        let founders: Vec<Vec<u64>> = map.groups.iter().map(MapGroup::founders).collect();
+        let founders: Vec<Vec<u64>> = map.groups.iter().map(|group| group.founders()).collect();
         let change = plan(&map, members(&[1]), 1);
         apply(&mut map, &change, 5).unwrap();
         advance(&mut map);

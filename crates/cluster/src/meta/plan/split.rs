@@ -4,6 +4,7 @@ use super::{Difference, ObservedCluster, ObservedGroup, Plan, Refusal, Wanted, p
 use crate::config::Place;
 use crate::meta::leaders::Succession;
 use crate::meta::{partitions_named, split};
+use ringfort_ordered::OrderedSet;
 use ringfort_ordered::{OrderedMap, sort};
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount};
 use ringfort_wire::ClusterMap;
@@ -13,6 +14,8 @@ use serde::{Deserialize, Serialize};
 
 /// With fewer partitions per node than this, nodes get noticeably uneven shares.
 const PARTITIONS_PER_NODE: u64 = 8;
+/// So many are enough if they divide evenly.
+const EVEN_PARTITIONS_PER_NODE: u64 = 4;
 /// A larger partition takes over half a minute to move at the default rate.
 pub const PARTITION_BYTES_MAX: u64 = 2 << 30;
 
@@ -39,6 +42,7 @@ pub struct SplitRoom {
 pub struct Demand {
     /// The nodes that share the work.
     nodes: u64,
+    has_equal_weights: bool,
     /// Their workers.
     workers: u64,
     /// The data, if all partitions were like the median one. A single large one usually has a hash tag, which no split divides.
@@ -70,6 +74,13 @@ impl Demand {
         }
         Self {
             nodes: sharing.len() as u64,
+            has_equal_weights: members
+                .iter()
+                .map(|node| node.weight)
+                .filter(|weight| *weight > 0)
+                .collect::<OrderedSet<_>>()
+                .len()
+                <= 1,
             workers: sharing.into_iter().filter_map(workers_of).map(u64::from).sum(),
             bytes: (partition_bytes.len() as u64).saturating_mul(median(partition_bytes)),
         }
@@ -82,8 +93,13 @@ impl Demand {
 
     /// The partitions that each demand needs, with its amount and unit.
     fn needs(&self) -> [(u64, u64, &'static str); 3] {
+        let is_even = self.has_equal_weights && self.nodes.is_power_of_two();
         [
-            (self.nodes * PARTITIONS_PER_NODE, self.nodes, "nodes"),
+            (
+                self.nodes * if is_even { EVEN_PARTITIONS_PER_NODE } else { PARTITIONS_PER_NODE },
+                self.nodes,
+                "nodes",
+            ),
             // The placement spreads a node's partitions over its workers. More would only make pipelines dearer.
             (self.workers, self.workers, "workers"),
             (self.bytes.div_ceil(PARTITION_BYTES_MAX), self.bytes.div_ceil(1 << 30), "GiB"),
@@ -355,10 +371,16 @@ mod tests {
 
     #[test]
     fn one_partition_is_enough_for_one_leading_node_and_little_data() {
-        for (nodes, workers, gib, enough) in
-            [(1, 64, 2, 1), (1, 4, 3, 16), (1, 24, 3, 32), (3, 3, 0, 32), (4, 4, 0, 32)]
-        {
-            let demand = Demand { nodes, workers, bytes: gib << 30 };
+        for (nodes, workers, gib, enough) in [
+            (1, 64, 2, 1),
+            (1, 4, 3, 16),
+            (1, 24, 3, 32),
+            (3, 3, 0, 32),
+            (4, 4, 0, 16),
+            (5, 5, 0, 64),
+            (8, 8, 0, 32),
+        ] {
+            let demand = Demand { nodes, has_equal_weights: true, workers, bytes: gib << 30 };
             assert_eq!(demand.enough(PartitionCount::ONE).get(), enough);
             assert_eq!(demand.shortages(PartitionCount::ONE).is_empty(), enough == 1);
         }
@@ -368,14 +390,16 @@ mod tests {
     fn the_advice_is_the_smallest_split_that_is_enough() {
         for (count, nodes, workers, gib, expected) in [
             (16, 2, 4, 2, None),
-            (16, 4, 4, 0, Some(("4 nodes", Some(32)))),
+            (16, 4, 4, 0, None),
+            (16, 5, 5, 0, Some(("5 nodes", Some(64)))),
             (16, 1, 16, 0, None),
             (16, 1, 33, 0, Some(("33 workers", Some(64)))),
             (16, 1, 1, 30, Some(("480 GiB", Some(256)))),
             (512, 200, 1, 0, Some(("200 nodes", Some(1024)))),
             (1024, 200, 1, 0, Some(("200 nodes", None))),
         ] {
-            let demand = Demand { nodes, workers, bytes: (gib << 30) * u64::from(count) };
+            let demand =
+                Demand { nodes, has_equal_weights: true, workers, bytes: (gib << 30) * u64::from(count) };
             let found = demand.shortages(PartitionCount::new(count).unwrap()).pop();
             let expected =
                 expected.map(|(what, next)| (format!("{count} partitions are few for {what}"), next));

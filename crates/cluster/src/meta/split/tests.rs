@@ -99,7 +99,7 @@ fn children_have_new_replicas_on_the_nodes_of_their_parent() {
     for (child, group) in map.groups.iter().enumerate() {
         assert_eq!((group.placed(), group.incarnation), (old.groups[child / 4].placed(), 6));
     }
-    assert!(map.groups.iter().flat_map(MapGroup::founders).eq(old.next_replica..map.next_replica));
+    assert!(map.groups.iter().flat_map(|group| group.founders()).eq(old.next_replica..map.next_replica));
     assert_eq!(map.leader_preference().transferred, [4, 5, 6, 7].into());
     assert_eq!((map.splits(), &map.parents().unwrap().groups), (1, &old.groups));
     assert!(replaces(&map, &old));

@@ -156,6 +156,13 @@ impl Budget {
         self.budgets.replace(budgets);
     }
 
+    /// The figures of the node that a replica's tick reads, in thousandths of the budget.
+    pub(crate) fn rough_figures(&self) -> [u64; 3] {
+        let (node, budget) = (&self.node, self.settings.get().bytes);
+        [node.bytes.load(Relaxed), node.stale_bytes.load(Relaxed), node.resident.allowed_bytes().min(budget)]
+            .map(|bytes| bytes.checked_div(budget.div_ceil(1000)).unwrap_or(0))
+    }
+
     /// The group whose turn in the window may have come since the last call.
     #[inline]
     pub(crate) fn take_retry(&self) -> Option<GroupId> {

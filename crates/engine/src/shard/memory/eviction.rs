@@ -6,6 +6,7 @@
 //! So a partition that is written grows at the expense of the others, and a large key that is in use stays.
 
 use super::budget::{Account, Settings};
+use super::room::projected_bytes;
 use super::{Change, Memory};
 use crate::shard::expiry::Expiry;
 use crate::shard::raft::TICK_MS;
@@ -131,6 +132,12 @@ impl Memory {
             expiry.request_search(cx);
             self.plan_move(cx, &settings, lack.cast_unsigned(), bytes, ticks);
         }
+    }
+
+    /// Whether some node of the partition lacks its headroom, so that a leader's ticks evict or count the shortage.
+    pub(in crate::shard) fn lacks_headroom(&self, cx: &Context) -> bool {
+        let room = || self.capacity(cx).bytes - projected_bytes(cx).cast_signed();
+        self.budget().is_some_and(|settings| room() < settings.headroom().cast_signed())
     }
 
     /// Publishes this replica's part of the mean size by which all hands of the node judge a key.

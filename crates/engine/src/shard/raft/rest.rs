@@ -6,6 +6,7 @@
 //!
 //! A timer that stands still only makes a voter refuse votes for longer, so no lease depends on any of this.
 
+use super::ELECTION_TICKS_MIN;
 use super::{Fitness, Message, Raft, TICK_MS};
 use raft::eraftpb::{self, MessageType};
 
@@ -33,6 +34,8 @@ pub(super) struct Rest {
     vouch: Vouch,
     /// Whether the last tick has left the timer alone.
     is_resting: bool,
+    /// The worker's count at that tick.
+    ticked_at: u64,
     /// On a leader, the applied index and the memory figure of its last heartbeats.
     sent: Option<(u64, u64)>,
     /// On a follower, the ticks since its leader's last message.
@@ -66,6 +69,25 @@ impl Raft {
     /// Whether this leader sends no heartbeats, or this follower expects none.
     pub fn is_resting(&self) -> bool {
         self.rest.is_resting && (!self.is_leader() || self.has_told_all())
+    }
+
+    /// Whether further ticks would change nothing but the count of a follower's quiet ticks.
+    pub(in crate::shard) fn can_doze(&self) -> bool {
+        let Rest { vouch, quiet_ticks, slow_beat_ticks, reported, .. } = self.rest;
+        // A promise that has not run out would delay the votes at the end of the rest.
+        let is_quiet =
+            (ELECTION_TICKS_MIN as u64..slow_beat_ticks.saturating_add(GRACE_TICKS)).contains(&quiet_ticks);
+        vouch == Vouch::Given
+            && self.is_resting()
+            && (self.is_leader() || is_quiet && reported == Some(self.report()))
+    }
+
+    /// Returns the ticks between the last ones and those that are `due`, if the replica has rested through them.
+    pub(in crate::shard) fn count_dozed_ticks(&mut self, due: std::ops::Range<u64>) -> u64 {
+        let missed = due.start.saturating_sub(std::mem::replace(&mut self.rest.ticked_at, due.end));
+        let ticks = if self.rest.is_resting { missed } else { 0 };
+        self.rest.quiet_ticks += ticks;
+        ticks
     }
 
     /// Makes a leader that rests send one round of heartbeats.

@@ -119,9 +119,14 @@ impl Reads {
             }
     }
 
+    /// Whether reads have used the lease lately.
+    pub(in crate::shard) fn is_lease_in_use(&self, now: Now) -> bool {
+        self.is_used || now.boot_us < self.renews_until_us
+    }
+
     /// Renews a lease that was used lately, so that the next read needs no round trip. Returns whether the group has work.
     pub(super) fn keep_lease(&mut self, cx: &mut Context, now: Now) -> bool {
-        let is_due = (self.is_used || now.boot_us < self.renews_until_us)
+        let is_due = self.is_lease_in_use(now)
             && cx.raft.is_leader()
             && !cx.raft.is_singleton()
             && cx.lease.is_half_gone(cx.raft.term(), now.boot_us);

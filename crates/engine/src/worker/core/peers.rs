@@ -16,13 +16,16 @@ use ringfort_wire::{ClusterMap, FrameKind, GroupId};
 
 impl Core {
     /// Asks for the links that this worker needs under `map`. Those between followers must be open before an election.
-    pub(super) fn want_links(&mut self, map: &ClusterMap) {
+    /// It has asked for those of the groups that are not `is_new`.
+    pub(super) fn want_links(&mut self, map: &ClusterMap, is_new: impl Fn(GroupId) -> bool) {
         let cx = &mut self.cx;
         let (own, worker) = (&cx.options.node, cx.options.worker);
         let members = map.nodes.iter().map(|node| &node.id).collect();
         cx.ports.peers.forget_others(&members);
         let has_replica = |(id, group): &(GroupId, &ringfort_wire::map::MapGroup)| {
-            worker_of(*id, cx.shared.workers) == worker && group.peers().any(|replica| replica.node == *own)
+            worker_of(*id, cx.shared.workers) == worker
+                && is_new(*id)
+                && group.peers().any(|replica| replica.node == *own)
         };
         for (id, group) in map.all_groups().filter(has_replica) {
             for replica in group.peers().filter(|replica| replica.node != *own) {

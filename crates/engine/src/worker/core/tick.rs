@@ -2,6 +2,7 @@
 
 use super::commands::DISK_FULL;
 use super::context::time::TICK_US;
+use super::doze::DOZE_TICKS;
 use super::meta::changes::supersede_diverged_map;
 use super::meta::raise::raise_old_level;
 use super::reporting::publish_status;
@@ -49,7 +50,7 @@ impl Core {
             || self.storage.is_busy()
             || self.has_background_work()
             || self.commands.has_waiting_clients(&self.cx)
-            || !self.cx.groups.iter().all(Group::is_quiescent);
+            || !self.cx.groups.awake().all(Group::is_quiescent);
         if is_active {
             self.cx.time.mark_active();
         }
@@ -61,7 +62,7 @@ impl Core {
         // The meta group decides all moves.
         let is_moving =
             |id: GroupId| id == GroupId::META || map.group(id).is_some_and(|group| group.is_changing());
-        self.cx.groups.iter().any(|group| is_moving(group.id()))
+        self.cx.groups.awake().any(|group| is_moving(group.id()))
     }
 
     /// Advances the worker by `ticks` ticks, and does the periodic work that is due.
@@ -73,6 +74,7 @@ impl Core {
     /// The log cannot be maintained. The process must stop.
     pub fn tick(&mut self, ticks: u64, now: Now) -> anyhow::Result<()> {
         self.cx.time.advance(ticks);
+        let is_slow_beat = self.wake_regularly(now);
         self.commands.renew_libraries_allowance();
         let is_beat = self.cx.time.is_beat();
         let is_report_due = self.cx.time.is_report_due();
@@ -93,13 +95,18 @@ impl Core {
         let by_speed =
             self.health.update(&self.cx, &mut self.storage, ticks, self.rounds.is_replaying(), now);
         let fitness = if lacks_space { Fitness::CannotWrite } else { by_speed.min(by_clock) };
-        let looks_for_garbage = self.cx.time.is_every(EXPIRE_TICKS);
+        self.wake_for_changes(fitness);
+        let is_any_awake = self.cx.groups.has_awake_partition();
+        let looks_for_garbage = is_any_awake && self.cx.time.is_every(EXPIRE_TICKS);
         self.rounds.tick_reclaim(&mut self.cx, looks_for_garbage);
+        if is_slow_beat {
+            self.cx.groups.iter_mut().for_each(|group| group.raft_mut().repeat_heartbeats());
+        }
         self.tick_groups(ticks, is_beat, fitness, now);
         if self.cx.options.worker == 0 && self.cx.time.is_every(PUBLISH_TICKS) {
-            self.cx.shared.leaders.age();
+            self.meta.age_announcements(&self.cx);
         }
-        if is_beat {
+        if is_beat && (is_any_awake || self.cx.time.is_every(DOZE_TICKS)) {
             self.reporting.announcements().repeat(&mut self.cx, now);
         }
         if self.reporting.exchange_usage(&mut self.cx, now) {
@@ -136,7 +143,9 @@ impl Core {
         }
         if publishes {
             // Publish the groups before the worker's status. `NodeReport::of` reads them in the opposite order.
-            self.reporting.publish(&self.cx);
+            if self.has_worked_lately() {
+                self.reporting.publish(&self.cx);
+            }
             publish_status(&self.cx, &self.storage, now);
         }
         if !self.cx.shared.has_disk {
@@ -150,22 +159,22 @@ impl Core {
             // A worker with long turns counts few ticks, but what a power cut loses goes by the clock.
             self.storage.sync(&mut self.cx);
         }
+        self.let_groups_doze(now);
         Ok(())
     }
 
-    /// Ticks every replica. Every 100 ms, it also lets them expire keys and follow the memory limit and the script settings.
+    /// Ticks the replicas that are awake. Every 100 ms, it also lets them expire keys and follow the memory limit and the script settings.
     fn tick_groups(&mut self, ticks: u64, is_beat: bool, fitness: Fitness, now: Now) {
-        let share = || self.cx.view.cluster_map().map(|map| memory::share(map)).unwrap_or_default();
-        let limit = self.cx.time.is_every(EXPIRE_TICKS).then(share);
-        let scripts = limit.and_then(|_| self.cx.view.cluster_map()).map(|map| ScriptSettings::of(map));
+        let map = self.cx.view.cluster_map().filter(|_| self.cx.time.is_every(EXPIRE_TICKS));
+        if let Some(map) = map.filter(|map| self.settings.is_none_or(|(epoch, ..)| epoch != map.epoch)) {
+            self.settings = Some((map.epoch, memory::share(map), ScriptSettings::of(map)));
+        }
+        let settings = map.zip(self.settings);
         let write_refusal = self.storage.is_disk_full().then_some(DISK_FULL);
         let is_recovering = fitness == Fitness::Slow && self.cx.shared.health.is_recovering();
-        let is_slow_beat = self.cx.time.is_every(self.cx.options.limits.slow_beat_ticks);
-        let renews_ahead = self.cx.ports.map.as_ref().is_none_or(|map| map.nodes.len() <= RENEWING_NODES_MAX);
-        for group in self.cx.groups.iter_mut() {
-            if is_slow_beat {
-                group.raft_mut().repeat_heartbeats();
-            }
+        let renews_ahead = self.renews_leases_ahead();
+        for group in self.cx.groups.awake_mut() {
+            group.count_dozed_ticks(self.cx.time.ticks() - ticks..self.cx.time.ticks());
             group.set_fitness(fitness);
             group.set_recovering(is_recovering);
             group.refuse_tried_writes(write_refusal);
@@ -177,13 +186,13 @@ impl Core {
                 group.raft_mut().campaign();
                 is_busy = true;
             }
-            if let Some(limit) = &limit {
+            if let Some((map, (_, limit, scripts))) = settings {
                 group.expire(now);
-                group.follow_limit(limit);
-                scripts.into_iter().for_each(|scripts| group.follow_script_settings(scripts));
+                group.follow_limit(&limit);
+                group.follow_script_settings(scripts);
                 // A fence must begin and end on slow or nearly full disks too.
                 if !self.storage.is_failing() {
-                    self.cx.view.cluster_map().into_iter().for_each(|map| group.follow_imports(map));
+                    group.follow_imports(map);
                     group.follow_level();
                 }
                 is_busy |= group.has_proposable();
@@ -192,6 +201,10 @@ impl Core {
                 self.cx.run_queue.push(group.id().0);
             }
         }
+    }
+
+    pub(super) fn renews_leases_ahead(&self) -> bool {
+        self.cx.ports.map.as_ref().is_none_or(|map| map.nodes.len() <= RENEWING_NODES_MAX)
     }
 
     /// Advances the protocols that take a step every 100 ms.
@@ -204,7 +217,7 @@ impl Core {
         self.hubs.finish_transactions(&mut self.cx, PUBLISH_TICKS * TICK_MS, now);
         self.hubs.tend_marks(&mut self.cx);
         self.cx.ports.check_progress();
-        self.cx.ports.free_bystanders(self.cx.groups.iter());
+        self.cx.ports.free_bystanders(self.cx.groups.awake());
         self.reporting.answer_queries(&self.cx);
         Ok(())
     }
@@ -214,7 +227,7 @@ impl Core {
         self.storage.expire_pins(&mut self.cx);
         self.process_idle_clients();
         self.meta.check_timeouts(&mut self.cx);
-        if self.storage.keeps_log(&self.cx) {
+        if self.storage.keeps_log(&self.cx) && self.has_worked_lately() {
             self.storage.compact_large_logs(&self.cx);
         }
         // This is the periodic sync of `buffered` mode. In `fsync` mode only commit indexes are left to sync.

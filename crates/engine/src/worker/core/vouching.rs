@@ -9,10 +9,15 @@ use ringfort_wire::leads::LeaderTerm;
 impl Core {
     /// Acts on the verdicts that have changed since the last call, and returns whether there are any.
     pub(super) fn follow_verdicts(&mut self) -> bool {
-        let verdicts = self.cx.shared.pulse.verdicts();
+        let (verdicts, leaders) = (self.cx.shared.pulse.verdicts(), self.cx.shared.leaders.version());
+        if std::mem::replace(&mut self.cx.leaders_version, leaders) != leaders {
+            self.cx.groups.wake_all();
+            self.vouch_for_groups();
+        }
         if std::mem::replace(&mut self.cx.verdicts, verdicts) == verdicts {
             return false;
         }
+        self.cx.groups.wake_all();
         // The followers of one leader must begin to count at the same time, or the first would be refused its votes.
         if self.cx.options.worker == 0 {
             (1..self.cx.shared.workers)
@@ -32,7 +37,7 @@ impl Core {
             heard.get(node).is_some_and(HeardNode::is_vouched)
                 && (*node == cx.options.node || cx.ports.peers.level(node).is_some())
         };
-        for group in cx.groups.iter_mut() {
+        for group in cx.groups.awake_mut() {
             // The meta group never rests: its few heartbeats cost little, and all else depends on it.
             let Some(partition) = group.id().partition() else { continue };
             let term = LeaderTerm { incarnation: group.incarnation(), term: group.raft().term() };

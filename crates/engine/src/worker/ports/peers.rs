@@ -101,10 +101,10 @@ impl Peers {
         mut send: impl FnMut(&NodeId, u16, &[u8]),
     ) {
         for (node, peer) in &mut self.nodes {
-            if delays_answers && !peer.is_urgent {
+            if !peer.has_frames || delays_answers && !peer.is_urgent {
                 continue;
             }
-            peer.is_urgent = false;
+            (peer.has_frames, peer.is_urgent) = (false, false);
             for (worker, buffer) in (0..).zip(&mut peer.buffers).filter(|(_, buffer)| !buffer.is_empty()) {
                 send(node, worker, buffer);
                 buffer.clear();
@@ -160,6 +160,8 @@ pub(super) struct Peer {
     wanted: OrderedSet<u16>,
     /// Raft frames for each of the node's workers. The buffers are reused across turns.
     buffers: Vec<Vec<u8>>,
+    /// Whether the buffers may hold anything.
+    has_frames: bool,
     /// Whether the buffers hold anything but answers to heartbeats.
     is_urgent: bool,
 }
@@ -167,6 +169,7 @@ pub(super) struct Peer {
 impl Peer {
     fn buffer(&mut self, worker: u16) -> &mut Vec<u8> {
         let worker = usize::from(worker);
+        self.has_frames = true;
         if self.buffers.len() <= worker {
             self.buffers.resize_with(worker + 1, Vec::new);
         }

@@ -105,8 +105,8 @@ impl Board {
         self.rows.get_mut(node).is_some_and(|row| row.set_liveness(Liveness::Closed, &mut self.last))
     }
 
-    /// Records a pulse at the tick `now`. Returns its answer, and whether it has brought urgent news.
-    pub(super) fn receive(&mut self, pulse: Pulse, now: u64) -> (BoardNews, bool) {
+    /// Records a pulse at the tick `now`. Returns its answer if it needs one, and whether it has brought urgent news.
+    pub(super) fn receive(&mut self, pulse: Pulse, now: u64) -> (Option<BoardNews>, bool) {
         let urgent_before = self.last.urgent;
         let row = self.rows.entry(pulse.from.node.clone()).or_insert_with(|| KeptRow::new(&pulse.from));
         if row.process != pulse.from {
@@ -118,16 +118,19 @@ impl Board {
         if pulse.kept_version <= row.kept_version {
             row.kept_version = pulse.notes.iter().map(|note| note.version).fold(row.kept_version, u64::max);
         }
+        let wants_answer = pulse.wants_answer || !pulse.notes.is_empty();
         for note in pulse.notes {
             if row.notes.get(&note.topic).is_none_or(|(kept, _)| kept.version < note.version) {
                 let change = self.last.add(&mut row.last, note.topic.is_urgent());
                 row.notes.insert(note.topic, (note, change));
             }
         }
-        (row.wants_all_notes, row.sent) = (pulse.wants_all_notes, Some(self.last.any));
         let kept = (row.process.run, row.kept_version);
         let seen = if pulse.seen.0 == self.own.run { pulse.seen.1 } else { 0 };
-        let news = self.news(kept, seen, pulse.wants_all_notes);
+        let is_answered = wants_answer || seen < self.last.last(pulse.wants_all_notes);
+        (row.wants_all_notes, row.sent) =
+            (pulse.wants_all_notes, Some(if is_answered { self.last.any } else { seen }));
+        let news = is_answered.then(|| self.news(kept, seen, pulse.wants_all_notes));
         (news, urgent_before < self.last.urgent)
     }
 

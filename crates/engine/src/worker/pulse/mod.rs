@@ -21,6 +21,8 @@ use std::sync::Arc;
 pub const PULSE_TICKS: u64 = 100 / TICK_MS;
 /// Ticks by which a pulse or an answer may be overdue (150 ms).
 const OVERDUE_TICKS: u64 = 150 / TICK_MS;
+/// A node that is no keeper wants an answer to one in so many pulses to a keeper, because each answer wakes it.
+const PULSES_PER_ANSWER: u64 = 3;
 /// Fewest ticks between two early pulses with urgent notes (30 ms).
 const EARLY_TICKS: u64 = 30 / TICK_MS;
 
@@ -65,6 +67,8 @@ struct Keeper {
     kept_version: u64,
     /// The tick up to which its board counts; 0 if it does not.
     fresh_until: u64,
+    /// The pulses that it was sent since the last one that wanted an answer.
+    quiet_pulses: u64,
     liveness: OrderedMap<NodeId, Liveness>,
 }
 
@@ -120,12 +124,10 @@ impl Pulses {
             self.hurried = (urgent, self.ticks);
         }
         if is_due || is_early {
-            let others: Vec<NodeId> = self.other_keepers().cloned().collect();
-            for (place, keeper) in others.iter().enumerate() {
-                if is_early || (self.turn + others.len() - place) % others.len() < due {
-                    self.send_pulse(keeper);
-                }
-            }
+            let count = self.other_keepers().count();
+            let has_turn = |(place, _): &(usize, _)| is_early || (self.turn + count - place) % count < due;
+            let keepers = self.other_keepers().enumerate().filter(has_turn).map(|(_, keeper)| keeper.clone());
+            keepers.collect::<Vec<_>>().iter().for_each(|keeper| self.send_pulse(keeper));
         }
         let has_news = self.board.tick(self.ticks);
         if is_due || is_early || has_news {
@@ -164,7 +166,7 @@ impl Pulses {
     pub fn handle_pulse(&mut self, pulse: Pulse) {
         let node = pulse.from.node.clone();
         let (news, is_changed) = self.board.receive(pulse, self.ticks);
-        self.output.push(Output::News(node, news));
+        self.output.extend(news.map(|news| Output::News(node, news)));
         if is_changed {
             self.spread_news();
         }
@@ -173,7 +175,7 @@ impl Pulses {
     /// Takes the answer of a keeper.
     pub fn handle_news(&mut self, news: BoardNews) {
         let BoardNews { from, kept, changes: (first, last), has_all_notes, rows } = news;
-        let (is_source, fresh_ticks) = (self.source.as_ref() == Some(&from.node), self.round_ticks());
+        let (is_source, fresh_ticks) = (self.source.as_ref() == Some(&from.node), self.answer_ticks());
         let Some(keeper) = self.keepers.get_mut(&from.node).filter(|_| kept.0 == self.own.run) else {
             return;
         };
@@ -261,9 +263,13 @@ impl Pulses {
         self.keepers.keys().filter(|node| **node != self.own.node)
     }
 
-    /// The ticks between two regular pulses to one keeper.
-    fn round_ticks(&self) -> u64 {
-        PULSE_TICKS * self.other_keepers().count().max(1) as u64
+    fn pulses_per_answer(&self) -> u64 {
+        if self.keepers.contains_key(&self.own.node) { 1 } else { PULSES_PER_ANSWER }
+    }
+
+    /// The most ticks between two regular answers of one keeper.
+    fn answer_ticks(&self) -> u64 {
+        PULSE_TICKS * self.other_keepers().count().max(1) as u64 * self.pulses_per_answer()
     }
 
     fn pulse_for(&self, node: &NodeId) -> Option<Pulse> {
@@ -274,6 +280,7 @@ impl Pulses {
         Some(Pulse {
             from: self.own.clone(),
             is_stalled: self.is_stalled,
+            wants_answer: keeper.fresh_until == 0 || self.pulses_per_answer() <= keeper.quiet_pulses + 1,
             next_ms: (turns as u64 * PULSE_TICKS * TICK_MS) as u16,
             seen: keeper.seen,
             wants_all_notes: self.source.as_ref() == Some(node),
@@ -283,13 +290,16 @@ impl Pulses {
     }
 
     fn send_pulse(&mut self, keeper: &NodeId) {
-        self.output.extend(self.pulse_for(keeper).map(|pulse| Output::Pulse(keeper.clone(), pulse)));
+        let Some((pulse, known)) = self.pulse_for(keeper).zip(self.keepers.get_mut(keeper)) else { return };
+        known.quiet_pulses = if pulse.wants_answer { 0 } else { known.quiet_pulses + 1 };
+        self.output.push(Output::Pulse(keeper.clone(), pulse));
     }
 
     /// On a keeper, exchanges a pulse with its own board, and sends urgent news to the others.
     fn spread_news(&mut self) {
-        if let Some(pulse) = self.pulse_for(&self.own.node) {
-            let (own, _) = self.board.receive(pulse, self.ticks);
+        if let Some(pulse) = self.pulse_for(&self.own.node)
+            && let (Some(own), _) = self.board.receive(pulse, self.ticks)
+        {
             self.handle_news(own);
         }
         self.output

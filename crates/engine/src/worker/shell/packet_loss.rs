@@ -4,7 +4,7 @@ use super::Shell;
 use ringfort_net::SentSegments;
 use ringfort_ordered::{OrderedMap, sort};
 
-/// Time between two samples, each of which takes a system call for every link.
+/// Time between two samples, each of which takes a system call for every link in use.
 pub(super) const SAMPLE_US: u64 = 500_000;
 /// What a lost segment is taken to cost: the shortest retransmission timeout of a link.
 const SEGMENT_US: u64 = 50_000;

@@ -4,14 +4,14 @@ use ringfort_engine::files::{self, Readers, ReplaceOptions};
 use ringfort_engine::folder::layout::EVENTS_FILE;
 use ringfort_net::event;
 use ringfort_net::system::spawn_thread;
-use ringfort_net::{decode_events, encode_events, until_next_look};
+use ringfort_net::{decode_events, encode_events};
 use ringfort_session::journal;
 use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 /// Least time between two writes, so that a flood of events does not keep the disk busy.
 const WRITE_PAUSE: Duration = Duration::from_secs(1);
@@ -32,13 +32,17 @@ impl EventFile {
     }
 
     /// Stores the journal whenever it has changed, for the last time once `is_finished` is set.
-    pub(super) async fn keep(self, mut is_finished: watch::Receiver<bool>) {
-        let (mut stored_version, mut pause, mut has_warned) = (0, WRITE_PAUSE, false);
+    pub(super) async fn keep(self, mut is_finished: watch::Receiver<bool>, next_look: impl AsyncFn()) {
+        let (mut stored_version, mut has_written, mut has_warned) = (0, true, false);
         loop {
-            let is_last = timeout(pause, is_finished.changed()).await.is_ok();
+            let is_last = tokio::select! {
+                _ = is_finished.changed() => true,
+                () = sleep(WRITE_PAUSE), if has_written => false,
+                () = next_look(), if !has_written => false,
+            };
             let version = journal().version();
-            pause = until_next_look();
-            if version != stored_version {
+            has_written = version != stored_version;
+            if has_written {
                 let outcome = self.store().await;
                 match &outcome {
                     Ok(()) => stored_version = version,
@@ -48,7 +52,6 @@ impl EventFile {
                     }
                 }
                 has_warned = outcome.is_err();
-                pause = WRITE_PAUSE;
             }
             if is_last {
                 return;

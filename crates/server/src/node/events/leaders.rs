@@ -24,7 +24,7 @@ pub(super) struct LeaderChanges {
 }
 
 impl LeaderChanges {
-    /// Takes the current leader of each partition. `problem_of` says what keeps a node from leading.
+    /// Takes the current leader of each partition, or of none if nothing has changed. `problem_of` says what keeps a node from leading.
     pub(super) fn update<'a>(
         &mut self,
         current: impl Iterator<Item = Option<&'a NodeId>>,

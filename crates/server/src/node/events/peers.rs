@@ -7,6 +7,7 @@
 use super::now_ms;
 use crate::node::control::Control;
 use crate::node::direct_link::{DirectLink, Role};
+use ringfort_engine::worker::SlowReason;
 use ringfort_net::link::Link;
 use ringfort_ordered::{OrderedMap, OrderedSet};
 use ringfort_ring::NodeId;
@@ -87,6 +88,12 @@ impl Peers {
         absent.map(|(node, _)| node.clone()).collect()
     }
 
+    /// The number of members that wait for a CPU.
+    pub(super) fn waiting_for_cpu(&self) -> usize {
+        let condition = slowness(SlowReason::Cpu);
+        self.0.values().filter(|(peer, _)| peer.borrow().condition.as_ref() == Some(&condition)).count()
+    }
+
     pub(super) fn are_all_lost(&self) -> bool {
         self.0.values().all(|(peer, _)| peer.borrow().condition.as_deref() == Some(LOST))
     }
@@ -138,6 +145,10 @@ impl Peer {
             Event::trouble(EventKind::Node, format!("node {node} {LOST}: {why}"), since_ms).record();
         }
     }
+}
+
+fn slowness(reason: SlowReason) -> String {
+    format!("has a slow {}", reason.as_str())
 }
 
 pub(super) fn planned_stop(node: &NodeId) -> Event {
@@ -214,7 +225,7 @@ impl Control {
                 "has a wrong clock".to_owned()
             }
             _ if workers.iter().any(|worker| worker.is_disk_slow) => "has a slow disk".to_owned(),
-            Some(reason) => format!("has a slow {}", reason.as_str()),
+            Some(reason) => slowness(reason),
             None => String::new(),
         }
     }

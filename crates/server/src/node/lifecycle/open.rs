@@ -18,7 +18,7 @@ use ringfort_engine::worker::core::check_diverged;
 use ringfort_engine::worker::shared::{Links, Shared};
 use ringfort_net::event;
 use ringfort_net::page::Page;
-use ringfort_net::system::spawn_local;
+use ringfort_net::system::{spawn_local, until_next};
 use ringfort_net::{LeaderContact, ProxyRegistry, http, serve_cluster_queries};
 use ringfort_resp::{Rules, rounding::Rounding};
 use ringfort_session::open_files::CLIENTS_MAX;
@@ -167,8 +167,10 @@ pub(super) async fn open(
         unsettled,
         metrics,
         invitation: tokio::sync::watch::Sender::new(crate::node::invitations::inherited()),
+        looks: Default::default(),
         inboxes: RefCell::new(Vec::new()),
     });
+    spawn_local(Rc::clone(&control).pace_looks());
     sentinel::start(&node, tls.as_ref(), &control).await?;
     spawn_local(follow_level(Arc::clone(&shared), secret));
     // Serve the peer port before joining: nodes that form a cluster must answer each other's probes.
@@ -209,7 +211,7 @@ async fn follow_level(shared: Arc<Shared>, secret: PeerSecret) {
 /// Periodically allocates or frees the [`disk_reserve`].
 async fn keep_disk_reserve(control: Rc<Control>) {
     loop {
-        tokio::time::sleep(disk_reserve::INTERVAL).await;
+        tokio::time::sleep(until_next(disk_reserve::INTERVAL)).await;
         control.folder.adjust_disk_reserve();
     }
 }
@@ -221,6 +223,6 @@ async fn sample_process_usage(shared: Arc<Shared>) {
         let now = SystemClock.now();
         shared.uptime_s.store((now.boot_us - started.boot_us) / 1_000_000, Ordering::Relaxed);
         *shared.usage.lock() = ringfort_net::process::usage();
-        tokio::time::sleep(USAGE_INTERVAL).await;
+        tokio::time::sleep(until_next(USAGE_INTERVAL)).await;
     }
 }

@@ -148,7 +148,7 @@ impl Control {
         }
     }
 
-    /// Begins a new run of the data folder, and announces it to the other members. A limited vote puts that off.
+    /// Begins a new run of the data folder, and announces it. A limited vote puts that off.
     pub(super) fn begin_run(self: &Rc<Self>) {
         if *self.shared.meta_vote.lock() != MetaVote::Full {
             return;
@@ -157,7 +157,7 @@ impl Control {
         let control = Rc::clone(self);
         spawn_local(async move {
             if let Some(map) = control.shared.map() {
-                control.ask_about_folders(&map).await;
+                control.announce_run(&map).await;
             }
         });
     }

@@ -46,6 +46,7 @@ impl<'a> Announced<'a> {
                 }));
             }
             for (partition, group) in real.partitions.iter().zip(&mut map.groups) {
+                let group = &mut **group;
                 let placed =
                     group.replicas.iter_mut().chain(&mut group.leaving).map(|replica| &mut replica.node);
                 for node in placed.chain([&mut group.leader]).chain(&mut group.deputy) {

@@ -1,5 +1,8 @@
 //! Asks the processes of a config file, or the one at `--at`, which cluster they belong to.
 
+use parking_lot::Mutex;
+use ringfort_ordered::OrderedMap;
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
@@ -25,6 +28,9 @@ use crate::terminal::output::err;
 /// Whether a search returns the map of a cluster whose level is not served. Like the chosen cluster, this is process-wide,
 /// so that no search of a subcommand can miss the check.
 static ALLOWS_OLD_LEVELS: AtomicBool = AtomicBool::new(false);
+
+/// The processes that have let the last search time out, by address.
+static SILENT: Mutex<OrderedMap<String, anyhow::Error>> = Mutex::new(OrderedMap::new());
 
 /// A node or proxy that the command line names, itself or through its config file.
 pub struct Process {
@@ -67,7 +73,19 @@ pub fn maps_of(config: &Config, file: &str) -> anyhow::Result<Vec<Json>> {
             Err(error) => failures.push((process, error)),
         }
     }
-    if maps.is_empty() { Err(explain(file, &failures)) } else { Ok(maps) }
+    if maps.is_empty() {
+        return Err(explain(file, &failures));
+    }
+    let is_timeout =
+        |error: &io::Error| matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock);
+    failures.retain(|(_, error)| error.chain().filter_map(|cause| cause.downcast_ref()).any(is_timeout));
+    *SILENT.lock() = failures.into_iter().map(|(process, error)| (process.address, error)).collect();
+    Ok(maps)
+}
+
+/// Takes the errors of the processes that have let the last search time out, which need not be waited for again right away.
+pub(crate) fn take_silent() -> OrderedMap<String, anyhow::Error> {
+    std::mem::take(&mut SILENT.lock())
 }
 
 /// Returns the map of the process at `at`.

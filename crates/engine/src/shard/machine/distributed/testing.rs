@@ -11,7 +11,7 @@ use ringfort_wire::transaction::{Commands, put_command};
 pub(in crate::shard) const HOME: PartitionId = PartitionId(7);
 
 /// Encodes a command whose words are separated by spaces. A `~` stands for a space within a word.
-pub(in crate::shard) fn command(text: &str) -> Vec<u8> {
+pub(crate) fn command(text: &str) -> Vec<u8> {
     let words: Vec<String> = text.split(' ').map(|word| word.replace('~', " ")).collect();
     encode(commands::lookup(words[0].as_bytes()).unwrap().command, &words[1..])
 }

@@ -34,6 +34,8 @@ pub(super) struct Context {
     pub(super) time: Time,
     /// The count of the boards' verdicts that the replicas know.
     pub(super) verdicts: u64,
+    /// The version of the table of leaders that the replicas have followed.
+    pub(super) leaders_version: u64,
     pub(super) groups: Groups,
     pub(super) run_queue: RunQueue,
     /// The reads of this turn whose replies wait for the next reading of the clock.
@@ -60,6 +62,7 @@ impl Context {
             splits: map.splits(),
             time: Time::default(),
             verdicts: 0,
+            leaders_version: 0,
             groups: Groups::default(),
             run_queue: RunQueue::new(usize::from(map.partitions.get()) + 1),
             executed: ExecutedReads::default(),

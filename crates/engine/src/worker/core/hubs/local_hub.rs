@@ -336,7 +336,7 @@ impl Hubs {
     /// Lets `passed_ms` pass for every finisher, and queues the steps that are due.
     pub(crate) fn finish_transactions(&mut self, cx: &mut Context, passed_ms: u64, now: Now) {
         let Some(map) = cx.view.map() else { return };
-        for group in cx.groups.iter_mut().filter(|group| group.needs_finisher()) {
+        for group in cx.groups.awake_mut().filter(|group| group.needs_finisher()) {
             let id = group.id();
             group.finish_transactions(passed_ms, now, |request, step| {
                 self.submit_step(id, request, step, cx.options.seed, map, now);

@@ -93,7 +93,7 @@ impl Hubs {
 
     /// Has the next turn look at the marks of the partitions that are led here. They must end even if no hub attaches.
     pub(super) fn tend_marks(&mut self, cx: &mut Context) {
-        let marked = cx.groups.iter().filter(|group| group.has_marked_keys() && group.raft().is_leader());
+        let marked = cx.groups.awake().filter(|group| group.has_marked_keys() && group.raft().is_leader());
         for partition in marked.filter_map(|group| group.id().partition()).collect::<Vec<_>>() {
             self.start_service(cx);
             self.service.iter_mut().for_each(|hub_service| hub_service.tend_marks(partition.0));

@@ -52,14 +52,21 @@ impl Meta {
     /// Runs at every tick, before the replicas tick. Returns the best fitness that the node's clock allows.
     pub(crate) fn tick_clocks(&mut self, cx: &mut Context, now: Now) -> Fitness {
         if cx.options.worker == 0 {
-            if cx.time.is_every(UPDATE_TICKS) {
+            // A worker without work looks at once only if its own clock has jumped.
+            let is_dozing = cx.time.is_idle()
+                && !cx.groups.has_awake_partition()
+                && self.clocks.cluster_clock.is_steady(now);
+            if cx.time.is_every(if is_dozing { HOUSEKEEPING_TICKS } else { UPDATE_TICKS }) {
                 self.update_cluster_clock(cx, now);
             }
             self.ask_for_clocks(cx, now);
         }
         let status = *cx.shared.clock.lock();
-        self.clocks.time = status.map_or(self.clocks.time, |status| status.time);
-        cx.groups.iter_mut().for_each(|group| group.set_cluster_time(self.clocks.time, now.boot_us));
+        if let Some(status) = status.filter(|status| status.time != self.clocks.time) {
+            self.clocks.time = status.time;
+            cx.groups.wake_all();
+        }
+        cx.groups.awake_mut().for_each(|group| group.set_cluster_time(self.clocks.time, now.boot_us));
         if status.is_some_and(|status| status.is_wrong) { Fitness::WrongClock } else { Fitness::Fit }
     }
 
@@ -80,7 +87,7 @@ impl Meta {
         Ok(())
     }
 
-    /// Each pulse asks one keeper for its clock. This asks all of them, when that is not enough.
+    /// A pulse that wants an answer asks its keeper for the clock. This asks all of them, when that is not enough.
     fn ask_for_clocks(&mut self, cx: &mut Context, now: Now) {
         let Some(map) = cx.ports.map.clone() else { return };
         let every = match self.clocks.cluster_clock.is_in_doubt() {
@@ -133,7 +140,9 @@ impl Shared {
 
 /// The other nodes whose clocks count. One that has never joined may not exist.
 fn other_clocks<'a>(map: &'a ClusterMap, own: &NodeId) -> Vec<&'a NodeId> {
-    let keepers = map.keepers();
-    let joined = map.nodes.iter().filter(|node| node.store_id != 0).map(|node| &node.id);
-    joined.filter(|node| *node != own && (!map.has_pulse() || keepers.contains(node))).collect()
+    let asked = if map.has_pulse() { map.keepers() } else { map.nodes.iter().map(|node| &node.id).collect() };
+    asked
+        .into_iter()
+        .filter(|node| *node != own && map.node(node).is_some_and(|node| node.store_id != 0))
+        .collect()
 }

@@ -25,9 +25,13 @@ const RENEWAL_PULSES: usize = 4;
 #[derive(Debug)]
 pub(super) struct NodePulse {
     pulses: Pulses,
-    /// How often pulses have been due, and when that was last.
-    count: usize,
+    /// When pulses were last due.
     due_us: u64,
+    /// How often the announcements have aged, and how often they still must after the last change of these versions of the verdicts
+    /// and the leaders.
+    aged: usize,
+    ages_left: u8,
+    versions: (u64, u64),
     /// The number of splits for which the table of leaders has got all notes.
     splits: u8,
 }
@@ -36,13 +40,19 @@ impl NodePulse {
     pub(super) fn new(cx: &Context) -> Self {
         let shared = &cx.shared;
         let own = Process { node: shared.node.clone(), run: shared.run_id as u64, workers: shared.workers };
-        Self { pulses: Pulses::new(own, Arc::clone(&shared.pulse)), count: 0, due_us: 0, splits: cx.splits }
+        Self {
+            pulses: Pulses::new(own, Arc::clone(&shared.pulse)),
+            due_us: 0,
+            aged: 0,
+            ages_left: 0,
+            versions: (u64::MAX, 0),
+            splits: cx.splits,
+        }
     }
 
     /// Returns the number of pulses that are due. A worker with long turns makes up for those that it has missed, or the keepers
     /// would doubt it just when it can least answer.
     fn count_due(&mut self, now: Now) -> usize {
-        self.count += 1;
         let elapsed_us = now.boot_us.saturating_sub(std::mem::replace(&mut self.due_us, now.boot_us));
         ((elapsed_us + PULSE_US / 2) / PULSE_US).clamp(1, u8::MAX.into()) as usize
     }
@@ -54,7 +64,8 @@ impl NodePulse {
         let has_split = std::mem::replace(&mut self.splits, splits) != splits;
         let period = if has_split { 1 } else { RENEWAL_PULSES * usize::from(slowness(map)) };
         let all = cx.shared.pulse.heard();
-        let due = all.iter().skip(self.count % period).step_by(period);
+        self.aged += 1;
+        let due = all.iter().skip(self.aged % period).step_by(period);
         for (_, heard) in due.filter(|(node, heard)| heard.is_heard() && **node != cx.options.node) {
             heard.notes().for_each(|note| announce(cx, note));
         }
@@ -72,9 +83,9 @@ impl Meta {
     /// Runs at every tick, before the replicas tick. `is_due` is set every [`PULSE_TICKS`].
     pub(crate) fn tick_pulse(&mut self, cx: &mut Context, ticks: u64, is_due: bool, now: Now) {
         cx.shared.published_by(cx.options.worker).ticked_us.store(now.boot_us, Relaxed);
-        let Some(map) = cx.ports.map.clone().filter(|map| cx.options.worker == 0 && map.has_pulse()) else {
+        if cx.options.worker != 0 || !cx.ports.map.as_ref().is_some_and(|map| map.has_pulse()) {
             return;
-        };
+        }
         let ticked_us = |worker| cx.shared.published_by(worker).ticked_us.load(Relaxed);
         let is_stalled = (1..cx.shared.workers).any(|worker| ticked_us(worker) + STALLED_US < now.boot_us);
         let due = if is_due { self.pulse.count_due(now) } else { 0 };
@@ -84,9 +95,24 @@ impl Meta {
             cx.time.count_every_tick();
         }
         if is_due {
-            self.pulse.renew_announcements(cx, &map);
             let has_started = cx.time.ticks() > 10 * PULSE_TICKS;
             cx.shared.leaders.set_cut_off(has_started && !cx.shared.pulse.has_board());
+        }
+    }
+
+    /// Lets the announcements of the nodes expire that are not heard. One lifetime after the last change, none of them is left, and
+    /// this costs nothing. Runs every 100 ms.
+    pub(crate) fn age_announcements(&mut self, cx: &Context) {
+        let (pulse, shared) = (&mut self.pulse, &cx.shared);
+        let map = cx.ports.map.as_ref().filter(|map| map.has_pulse() && shared.pulse.has_board());
+        let versions = (shared.pulse.verdicts(), shared.leaders.version());
+        if std::mem::replace(&mut pulse.versions, versions) != versions || map.is_none() {
+            pulse.ages_left = shared.leaders.life();
+        }
+        if pulse.ages_left != 0 {
+            map.into_iter().for_each(|map| pulse.renew_announcements(cx, map));
+            pulse.ages_left = (pulse.ages_left - 1).max(shared.leaders.age().into());
+            shared.stirred.notify_one();
         }
     }
 
@@ -124,9 +150,14 @@ impl Meta {
                 Output::Pulse(keeper, pulse) => cx.ports.peers.send_to_worker(&keeper, 0, |out| {
                     pulse.encode(out);
                     // The reading comes back in the same packet as the answer.
-                    ClockRequest { sent_us: now_us, node: pulse.from.node }.encode(out);
+                    if pulse.wants_answer {
+                        ClockRequest { sent_us: now_us, node: pulse.from.node }.encode(out);
+                    }
                 }),
                 Output::News(node, news) => cx.ports.peers.send_to_worker(&node, 0, |out| news.encode(out)),
+                Output::Note(note) if matches!(note.topic, Topic::Condition | Topic::ProxyPort) => {
+                    cx.shared.stirred.notify_one()
+                }
                 Output::Note(note) => announce(cx, &note),
                 Output::Gone(node) => cx.shared.leaders.forget(&node),
             }

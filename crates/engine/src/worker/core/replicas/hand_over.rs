@@ -51,7 +51,7 @@ impl Replicas {
         let stays = lacks_space && !is_drained(cx);
         if self.leaving_until.is_none() && !stays && cx.time.is_every(PUBLISH_TICKS) {
             // Transfer one leadership at a time: each stalls its partition for a few milliseconds.
-            let handed = cx.groups.iter_mut().find_map(|g| g.transfer_to_preferred().then(|| g.id().0));
+            let handed = cx.groups.awake_mut().find_map(|g| g.transfer_to_preferred().then(|| g.id().0));
             if let Some(group) = handed {
                 cx.run_queue.push(group);
             }

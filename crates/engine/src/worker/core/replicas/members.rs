@@ -21,17 +21,27 @@ impl Core {
     /// Adopts a newer cluster map: updates each replica's peers, removes the replicas without a place, and starts new
     /// ones.
     pub(in crate::worker::core) fn follow_map(&mut self) -> anyhow::Result<()> {
-        self.cx.ports.map = self.cx.view.cluster_map().cloned();
+        let before = std::mem::replace(&mut self.cx.ports.map, self.cx.view.cluster_map().cloned());
         self.cx.ports.map.iter().for_each(|map| self.hubs.follow_map(map));
         let Some(map) = self.cx.ports.map.clone() else { return Ok(()) };
         check_diverged(&self.cx.shared.diverged.lock(), &map)?;
-        self.want_links(&map);
+        // A group that is changing needs each epoch, because its leader orders the changes by them.
+        let before = before.filter(|before| map.is_step_after(before));
+        let is_concerned = |id: GroupId| {
+            let spec = map.group(id);
+            before.as_ref().is_none_or(|before| before.group(id) != spec)
+                || spec.is_some_and(|group| group.is_changing())
+        };
+        self.want_links(&map, is_concerned);
         self.meta.follow_keepers(&self.cx, &map);
         self.commands.follow_map(&map);
         self.health.follow_map(&map);
         self.feeds.follow_map(&map, self.cx.time.ticks());
         self.storage.follow_durability(&map, self.cx.shared.kept_epoch());
-        self.rounds.follow_sizes(&self.cx);
+        // The budgets count a partition on its old and its new nodes for as long as the change lasts.
+        if before.is_none() {
+            self.rounds.follow_sizes(&self.cx);
+        }
         // If the map knows this node by another data folder, its places belong to the replicas in that folder, and
         // running them here would let them vote twice. A node that has left the cluster just removes its replicas and
         // keeps redirecting clients. So does a node that was added again, until it has joined (store id 0).
@@ -44,8 +54,8 @@ impl Core {
         self.replicas.follow_split_attempt(&mut self.cx, &map);
         let tiers = Tiers::of(&map);
         let mut gone = Vec::new();
-        for group in self.cx.groups.iter_mut() {
-            let id = group.id().0;
+        for id in self.cx.groups.ids().filter(|id| is_concerned(GroupId(*id))).collect::<Vec<_>>() {
+            let Some(group) = self.cx.groups.get_mut(id) else { continue };
             let replica = group.raft().replica();
             match map.group(GroupId(id)) {
                 Some(spec) if spec.node_of(replica).is_some() => {
@@ -59,7 +69,7 @@ impl Core {
         for id in gone {
             if let Some(group) = self.forget_group(id) {
                 ringfort_net::event!(
-                    INFO,
+                    DEBUG,
                     group = id,
                     replica = group.raft().replica(),
                     "the replica has left its group"
@@ -161,9 +171,9 @@ impl Replicas {
 
     /// Takes the next membership step in every group led here, and reports the progress to the meta group.
     pub(crate) fn reconcile(&mut self, cx: &mut Context, meta: &mut Meta, feeds: &mut Feeds) {
-        let mut seeding = cx.groups.iter().filter(|g| g.is_seeding()).count();
+        let mut seeding = cx.groups.awake().filter(|g| g.is_seeding()).count();
         let (mut arrived, mut gone, mut moved) = (Vec::new(), Vec::new(), Vec::new());
-        for group in cx.groups.iter_mut() {
+        for group in cx.groups.awake_mut() {
             let id = group.id().0;
             let spec = cx.ports.map.as_ref().and_then(|m| m.group(GroupId(id)));
             // A group that is already seeding one replica may start its next despite the limit. Otherwise it would

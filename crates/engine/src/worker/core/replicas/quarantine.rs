@@ -173,7 +173,7 @@ impl Core {
         let ticks = self.cx.time.ticks();
         let mut withdrawn = Vec::new();
         let mut suspects_to_replace = Vec::new();
-        for group in self.cx.groups.iter() {
+        for group in self.cx.groups.awake() {
             let id = group.id().0;
             let Some(spec) = map.group(GroupId(id)).filter(|_| id != GroupId::META.0) else { continue };
             if is_stopped(spec) {

@@ -14,6 +14,7 @@ use crate::shard::raft::TICK_MS;
 use crate::worker::WorkerMessage;
 use crate::worker::core::Context;
 use crate::worker::core::level10::broadcast;
+use crate::worker::core::{HOUSEKEEPING_TICKS, PUBLISH_TICKS};
 use crate::worker::leaders::slowness;
 use crate::worker::status::DatabaseSizes;
 use ringfort_resp::level;
@@ -41,6 +42,8 @@ pub(crate) struct Announcements {
     /// Proxy links that lack the latest announcement or report.
     stale_links: Vec<u64>,
     report: WorkerReport,
+    /// The tick from which a changed report is sent again.
+    report_due_at: u64,
     /// The counters of replicas that have been removed.
     past: Counters,
     finisher_log: FinisherLog,
@@ -191,7 +194,11 @@ impl Announcements {
         self.finisher_log.follow(&totals, cx.time.ticks() * TICK_MS);
         let run = cx.shared.run_id as u64;
         let report = WorkerReport { run, counters: sent_part(totals), led_bytes, databases };
-        if report != self.report {
+        if report != self.report && self.report_due_at <= cx.time.ticks() {
+            // Every node may have a proxy, and the reports of all to all would soon be most of the traffic.
+            let nodes = cx.ports.map.as_ref().map_or(0, |map| map.nodes.len() as u64);
+            self.report_due_at =
+                cx.time.ticks() + (nodes.saturating_sub(3) * PUBLISH_TICKS).min(HOUSEKEEPING_TICKS);
             self.report = report;
             self.stale_links = cx.ports.links.keys();
         }

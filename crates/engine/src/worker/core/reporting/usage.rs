@@ -35,7 +35,8 @@ impl UsageMeter {
     pub(super) fn has_news(&self, cx: &Context) -> bool {
         let bytes = || led(cx).map(|(_, bytes)| bytes).sum::<u64>();
         self.is_busy != self.is_busy_as_leader(cx)
-            || self.tolerance.is_some_and(|most| bytes().abs_diff(self.bytes) > most)
+            || cx.groups.has_awake_partition()
+                && self.tolerance.is_some_and(|most| bytes().abs_diff(self.bytes) > most)
     }
 
     /// The next announcement.

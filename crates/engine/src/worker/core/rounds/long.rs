@@ -305,7 +305,7 @@ impl Rounds {
     pub(crate) fn report_working(&mut self, cx: &mut Context) {
         cx.ports.report_sending();
         let before = std::mem::take(&mut self.long.commits);
-        for group in cx.groups.iter().filter(|group| group.raft().commit_index() < group.raft().last_index())
+        for group in cx.groups.awake().filter(|group| group.raft().commit_index() < group.raft().last_index())
         {
             let (id, commit) = (group.id().0, group.raft().commit_index());
             let reports = before
@@ -328,10 +328,10 @@ impl Rounds {
                     || group.raft().awaits_bulk()
                     || waits_for_long_read())
         };
-        if cx.groups.iter().any(|group| is_working(&group) || group.has_announced() && commits(group)) {
+        if cx.groups.awake().any(|group| is_working(&group) || group.has_announced() && commits(group)) {
             cx.shared.working_us.store(cx.clients.now_us(), Relaxed);
         }
-        for group in cx.groups.iter().filter(is_working) {
+        for group in cx.groups.awake().filter(is_working) {
             if let Some(partition) = group.id().partition() {
                 cx.ports.report_working(partition, group.overdue_script(), group.is_script_killable());
             }
@@ -356,14 +356,14 @@ fn begin_long_reads(cx: &mut Context, now: Now) {
 
 /// Reports to the proxies that their requests wait for a slot. They would otherwise take the silence for a failure.
 fn report_waiting_for_slots(cx: &mut Context, commits: impl Fn(&Group) -> bool) {
-    for group in cx.groups.iter_mut().filter(|group| group.has_announced() && commits(group)) {
+    for group in cx.groups.awake_mut().filter(|group| group.has_announced() && commits(group)) {
         let Some(partition) = group.id().partition() else { continue };
         let links = cx.ports.links.keys();
         group.report_long_holds(partition, &links, |link, report| cx.ports.report_holds(link, report));
     }
     for group in cx
         .groups
-        .iter()
+        .awake()
         .filter(|group| group.has_transactions() && group.raft().is_leader() && commits(group))
     {
         // One report keeps a whole lane waiting.

@@ -79,6 +79,10 @@ impl Rounds {
         cx.groups.iter().for_each(|meta| self.long.enqueue(meta));
     }
 
+    pub(super) fn rough_memory(&self) -> [u64; 3] {
+        self.budget.rough_figures()
+    }
+
     /// Computes the budgets again, after a change of the map or of a partition's size.
     pub(super) fn follow_sizes(&self, cx: &Context) {
         if let Some(map) = &cx.ports.map {

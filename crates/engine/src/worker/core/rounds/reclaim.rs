@@ -1,6 +1,6 @@
 //! The share of a worker's time that frees garbage and defragments its replicas.
 //!
-//! Every 100 ms the worker asks each replica for such work. While some remains, it spends one slice in each tick: a tenth of
+//! Every 100 ms in which any replica is awake, the worker asks each for such work. While some remains, it spends one slice in each tick: a tenth of
 //! its time. The replicas take turns, so that a large flush does not hold up the others. While the node's memory is short, the
 //! worker asks at every tick, and its slices are longer.
 
@@ -75,7 +75,7 @@ impl Rounds {
     #[cold]
     fn reclaim_slice(&mut self, cx: &mut Context, clock: &dyn Clock) {
         let end = cx.groups.iter().last().map_or(0, |group| group.id().0 + 1);
-        let step = |id| cx.groups.get_mut(id).is_some_and(Group::reclaim);
+        let step = |id| cx.groups.get_without_waking(id).is_some_and(Group::reclaim);
         if self.reclaim.run_slice(end, clock, step) {
             // An idle worker would wake for only one tick in ten.
             cx.time.mark_active();

@@ -15,7 +15,7 @@ impl Storage {
         if log.has_staged() {
             return Ok(());
         }
-        for group in cx.groups.iter() {
+        for group in cx.groups.awake() {
             let (id, commit) = (cx.stored_id(group.id().0), group.raft().applied_index());
             // The log may not have reached a snapshot that was just installed.
             if let Some(written) = log.hard_state(id).filter(|written| written.commit < commit)

@@ -82,7 +82,11 @@ impl Storage {
 
     /// Whether this tick must measure the free space.
     pub(crate) fn is_space_check_due(&self, cx: &Context) -> bool {
-        cx.time.is_every(DISK_SPACE_TICKS) || self.disk_space.is_low() || self.compaction.is_running()
+        let is_dozing =
+            cx.time.is_idle() && !cx.groups.has_awake_partition() && !cx.time.is_every(HOUSEKEEPING_TICKS);
+        cx.time.is_every(DISK_SPACE_TICKS) && !is_dozing
+            || self.disk_space.is_low()
+            || self.compaction.is_running()
     }
 
     /// Measures the free space, and starts or continues a full compaction if it is short. None starts during a replay.

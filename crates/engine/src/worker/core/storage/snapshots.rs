@@ -27,6 +27,7 @@ use anyhow::Context as _;
 use ringfort_ordered::OrderedMap;
 use ringfort_ring::NodeId;
 use ringfort_store::Store;
+use ringfort_wire::ClusterMap;
 use ringfort_wire::GroupId;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -404,9 +405,15 @@ impl Storage {
         let steps = (waited_us / STEP_US).clamp(1, PIECE_STEPS_MAX as u64) as usize;
         let piece_bytes = cx.options.limits.snapshot_step_bytes.saturating_mul(steps);
         building.is_read = group.snapshot_next(piece_bytes, &mut building.piece);
-        // A move or a repair waits for the snapshot of a group that is seeding a learner.
+        // A repair waits for the snapshot of a group that is seeding a learner. A move at the usual rate gains little from haste,
+        // and the clients would notice it.
+        let usual_bytes_per_s = cx.options.limits.snapshot_step_bytes as u64 * (1_000_000 / STEP_US);
+        let has_time = |map: &ClusterMap| {
+            map.change.as_ref().is_some_and(|change| !change.is_repair)
+                && map.moving.bytes_per_s <= 2 * usual_bytes_per_s
+        };
         let is_pressing = is_pressing
-            || group.is_seeding()
+            || group.is_seeding() && !cx.ports.map.as_deref().is_some_and(has_time)
             || matches!(group.machine(), Machine::Partition(machine)
                 if machine.store().snapshot_ahead_bytes() > PRESSING_AHEAD_BYTES);
         // The writer leaves with the job, so the next piece waits until this one is written. That frees the CPU between

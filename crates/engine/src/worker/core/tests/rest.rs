@@ -1,7 +1,8 @@
 //! Groups without work rest, and wake when they must.
 
 use super::*;
-use crate::shard::Group;
+use crate::shard::machine::distributed::testing::command;
+use crate::shard::{Group, Origin};
 
 fn resting_cluster() -> Cluster {
     let mut cluster = Cluster::new(&ClusterMap { feature_level: level::PULSE, ..sample_map() }, 1_000_000);
@@ -66,4 +67,65 @@ fn followers_that_doubt_a_living_leader_ask_it_and_stay() {
         cluster.run(10_000, |_| false);
     }
     assert_eq!(cluster.led_terms(&[0, 1, 2]), terms);
+}
+
+/// The group of the key `k`.
+fn written() -> u16 {
+    GroupId::of(sample_map().partitions.of(ringfort_testing::slot_of(b"k"))).0
+}
+
+impl Cluster {
+    fn awake_partitions(&self) -> usize {
+        let awake = self.nodes.iter().flat_map(|node| node.cx.groups.awake());
+        awake.filter(|group| group.id() != GroupId::META).count()
+    }
+
+    /// Writes the key `k` through its leader, and returns that node.
+    fn write(&mut self, text: &str) -> usize {
+        let leads = |node: &Core| node.cx.groups.get(written()).is_some_and(|group| group.raft().is_leader());
+        let n = self.nodes.iter().position(leads).unwrap();
+        let (now, cx, body) = (self.now(n), &mut self.nodes[n].cx, command(text));
+        cx.groups.get_mut(written()).unwrap().write_with(Origin::None, body.len(), |out| out.extend(&body));
+        cx.run_queue.push(written());
+        self.settle(n, now);
+        n
+    }
+}
+
+#[test]
+fn a_write_wakes_only_its_group_until_that_has_no_work() {
+    let mut cluster = resting_cluster();
+    assert_eq!(cluster.awake_partitions(), 0);
+    cluster.write("SET k v");
+    cluster.run(150_000, |_| false);
+    assert!(cluster.awake_partitions() <= 3);
+    assert!(
+        cluster.nodes.iter().all(|node| node.cx.groups.get(written()).unwrap().store().unwrap().len() == 1)
+    );
+    cluster.run(2_000_000, |_| false);
+    assert_eq!(cluster.awake_partitions(), 0);
+}
+
+#[test]
+fn a_key_expires_on_time_in_a_cluster_that_dozes() {
+    let mut cluster = resting_cluster();
+    for ms in [2_100, 2_400, 2_700] {
+        let leader = cluster.write(&format!("SET k v PX {ms}"));
+        let keys = |cluster: &Cluster| {
+            cluster.nodes[leader].cx.groups.get(written()).unwrap().store().unwrap().len()
+        };
+        cluster.run((ms - 100) * 1000, |_| false);
+        assert_eq!(keys(&cluster), 1);
+        cluster.run(300_000, |_| false);
+        assert_eq!(keys(&cluster), 0);
+    }
+}
+
+#[test]
+fn a_leader_rests_only_once_each_follower_has_all() {
+    let mut cluster = resting_cluster();
+    let absent = (cluster.write("SET k v") + 1) % 3;
+    cluster.run(120_000, |n| n == absent);
+    cluster.run(1_000_000, |_| false);
+    assert_eq!(cluster.nodes[absent].cx.groups.get(written()).unwrap().store().unwrap().len(), 1);
 }

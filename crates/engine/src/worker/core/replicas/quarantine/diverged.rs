@@ -35,7 +35,7 @@ impl Core {
     /// [`Diverged`] if the meta group's replica is in the minority, because the node would go on spreading a wrong map.
     pub(super) fn quarantine_diverged(&mut self, map: &ClusterMap) -> anyhow::Result<()> {
         let ids: Vec<_> =
-            self.cx.groups.iter().filter(|group| group.is_in_minority()).map(|group| group.id()).collect();
+            self.cx.groups.awake().filter(|group| group.is_in_minority()).map(|group| group.id()).collect();
         ids.into_iter().try_for_each(|id| self.stop_diverged(id))?;
         Ok(self.replicas.release_diverged(&self.cx, &self.storage, map)?)
     }

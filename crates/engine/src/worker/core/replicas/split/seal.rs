@@ -47,6 +47,7 @@ impl Replicas {
         if number != self.split.sealing.map(|sealing| sealing.number) {
             let phase = Phase::Quiescing { until: cx.time.ticks() + QUIET_TICKS };
             self.split.sealing = number.map(|number| Sealing { number, phase });
+            cx.groups.wake_all();
             lift_cancelled_seals(cx, map);
         }
     }
@@ -114,7 +115,11 @@ impl Replicas {
 pub(super) fn lift_cancelled_seals(cx: &mut Context, map: &ClusterMap) {
     // The map has the count of these replicas, so none of the closed attempts that may have sealed them was decided.
     let closed = map.last_split_number().saturating_sub(u64::from(map.split_attempt().is_some()));
-    request_in_all(cx, |group| group.request_unseal(closed));
+    for group in cx.groups.awake_mut() {
+        if group.request_unseal(closed) {
+            cx.run_queue.push(group.id().0);
+        }
+    }
 }
 
 /// Calls `request` for every replica, and schedules those for which it returns `true`.
