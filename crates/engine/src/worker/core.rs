@@ -115,7 +115,7 @@ pub struct Core {
     settings: Option<(u64, MemoryLimit, ScriptSettings)>,
     /// The number of the last slow heartbeat by the wall clock.
     slow_beat: u64,
-    /// The last tick in which the worker was active, or any group awake.
+    /// The last tick in which the worker was active, or any partition awake.
     worked_at: u64,
     /// As of the last tick.
     surroundings: Option<doze::Surroundings>,

@@ -55,7 +55,7 @@ impl Core {
         }
         if !self.cx.time.is_idle()
             || self.cx.time.is_every(DOZE_TICKS)
-            || self.cx.groups.awake().next().is_some()
+            || self.cx.groups.has_awake_partition()
         {
             self.worked_at = self.cx.time.ticks();
         }

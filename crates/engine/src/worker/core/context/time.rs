@@ -96,6 +96,11 @@ impl Time {
         Some((ticks, late_us))
     }
 
+    /// The ms that an idle worker has slept through so far, which its next wake-up will count.
+    pub(crate) fn uncounted_ms(&self, now: Now) -> u64 {
+        (now.boot_us.saturating_sub(self.ticked_us) / 1000).min(IDLE_MS)
+    }
+
     /// Decides when the worker wakes next. Call it after the due ticks have been counted.
     pub(crate) fn plan_next_wake(&mut self, now: Now) {
         self.align_idle_wakes(now);

@@ -135,7 +135,9 @@ impl Meta {
         if kind == FrameKind::BoardNews {
             self.pulse.pulses.handle_news(BoardNews::decode(body)?);
         } else {
-            let pulse = Pulse::decode(body)?;
+            let mut pulse = Pulse::decode(body)?;
+            // The board counts from the last tick, by which the next pulse would be due too early.
+            pulse.next_ms = pulse.next_ms.saturating_add(cx.time.uncounted_ms(now) as u16);
             self.failure_detector.record_heartbeat(pulse.from.node.clone(), cx.time.ticks());
             self.pulse.pulses.handle_pulse(pulse);
         }
