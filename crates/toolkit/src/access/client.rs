@@ -439,7 +439,8 @@ fn is_timeout(error: &std::io::Error) -> bool {
 }
 
 fn no_reply(timeout: Duration) -> anyhow::Error {
-    anyhow::anyhow!("no reply within {} s", timeout.as_secs())
+    std::io::Error::new(std::io::ErrorKind::TimedOut, format!("no reply within {} s", timeout.as_secs()))
+        .into()
 }
 
 fn encode(args: &[impl AsRef<[u8]>]) -> Vec<u8> {
