@@ -125,7 +125,8 @@ fn a_key_expires_on_time_in_a_cluster_that_dozes() {
 fn a_leader_rests_only_once_each_follower_has_all() {
     let mut cluster = resting_cluster();
     let absent = (cluster.write("SET k v") + 1) % 3;
-    cluster.run(120_000, |n| n == absent);
+    // It misses the entry and the next heartbeat, but no pulse, so the boards go on vouching for it.
+    cluster.run(90_000, |n| n == absent);
     cluster.run(1_000_000, |_| false);
     assert_eq!(cluster.nodes[absent].cx.groups.get(written()).unwrap().store().unwrap().len(), 1);
 }
