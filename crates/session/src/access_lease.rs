@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 pub const LEASE_US: u64 = 2_000_000;
 /// How long a node keeps a request waiting for a change. It is also the time between two renewals.
 pub const RENEW_US: u64 = 500_000;
-/// The same for a node that has nothing to do, from level 11 on.
+/// How long a node that has nothing to do keeps a request for a lease waiting, from level 11 on.
 pub const CALM_RENEW_US: u64 = 1_000_000;
 /// The meta group is late once less than this is left of its part. Answers that come in time leave 0.7 s.
 const LATE_US: u64 = 500_000;

@@ -36,6 +36,7 @@ pub(crate) mod backpressure;
 pub mod backup;
 mod context;
 pub(crate) mod divergence;
+mod doze;
 mod error;
 mod expiry;
 pub(crate) mod fast_path;
@@ -580,34 +581,6 @@ impl Group {
     /// Whether this replica is the preferred leader.
     pub(crate) fn is_preferred(&self) -> bool {
         self.cx.replicas.preferred == self.cx.raft.replica()
-    }
-
-    /// Whether the ticks of the next `ms` would do nothing, unless a message or the node changes something. `renews_ahead` is set
-    /// if they would [renew a lease](Self::keep_lease).
-    pub(crate) fn can_doze(&self, ms: u64, renews_ahead: bool, now: Now) -> bool {
-        let has_leaders_work = || {
-            renews_ahead && self.reads.is_lease_in_use(now)
-                || self
-                    .store()
-                    .is_some_and(|store| store.may_have_expired(self.cx.time_ms(now).saturating_add(ms)))
-                || self.memory.lacks_headroom(&self.cx)
-                || self.has_marked_keys()
-                || self.has_proposable()
-                || !self.is_preferred()
-                || !self.cx.raft.fitness().is_fit()
-        };
-        self.cx.raft.can_doze()
-            && self.is_quiescent()
-            && !self.needs_finisher()
-            && !self.sealing.is_active(&self.cx)
-            && !(self.cx.raft.is_leader() && has_leaders_work())
-    }
-
-    /// Counts the worker's ticks that the group has missed before those that are `due`, for the few timers that go on in a rest.
-    pub(crate) fn count_dozed_ticks(&mut self, due: std::ops::Range<u64>) {
-        if let ticks @ 1.. = self.cx.raft.count_dozed_ticks(due) {
-            self.leadership.tick(ticks, &self.cx.raft);
-        }
     }
 
     /// Whether the group has never had a leader and this replica should be the first.

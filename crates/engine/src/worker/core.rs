@@ -111,13 +111,13 @@ pub struct Core {
     feeds: Feeds,
     health: Health,
     reporting: Reporting,
-    /// What the replicas follow of the map, after its epoch.
+    /// The epoch of a map, and the memory limit and script settings that it gives the replicas.
     settings: Option<(u64, MemoryLimit, ScriptSettings)>,
     /// The number of the last slow heartbeat by the wall clock.
     slow_beat: u64,
     /// The last tick in which the worker was active, or any partition awake.
     worked_at: u64,
-    /// As of the last tick.
+    /// What the groups' ticks read of the node, as of the last tick.
     surroundings: Option<doze::Surroundings>,
 }
 

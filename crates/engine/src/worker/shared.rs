@@ -88,7 +88,7 @@ pub struct Shared {
     /// This node's notes, and what the boards say of the other nodes.
     pub pulse: Arc<super::pulse::SharedPulse>,
     pub(super) memory: Arc<NodeMemory>,
-    /// The node's budget by the map, after the epoch and the version of the sizes that it was computed for.
+    /// The epoch and the version of the sizes for which the node's budget was last computed, and that budget in bytes.
     budget: Mutex<((u64, u64), u64)>,
     pub(super) splits: NodeSplits,
     pub(super) lease: SharedLease,

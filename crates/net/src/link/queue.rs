@@ -16,7 +16,7 @@ static PLACES: Semaphore = Semaphore::const_new(4);
 /// The lock of each address with which a handshake runs or waits.
 static ADDRESSES: Mutex<OrderedMap<SocketAddr, Weak<tokio::sync::Mutex<()>>>> = Mutex::new(OrderedMap::new());
 
-/// The longest handshake that has succeeded lately, and its end. A paused peer completes none, and so is given up as soon as ever.
+/// The longest handshake that has succeeded lately, and its end. A paused peer completes none, and so lengthens no timeout.
 static LONGEST: Mutex<Option<(Duration, Instant)>> = Mutex::new(None);
 const REMEMBERED: Duration = Duration::from_secs(5);
 /// The most time that a handshake gets because of others.

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 /// With fewer partitions per node than this, nodes get noticeably uneven shares.
 const PARTITIONS_PER_NODE: u64 = 8;
-/// So many are enough if they divide evenly.
+/// The partitions per node that are enough if equal nodes divide them evenly.
 const EVEN_PARTITIONS_PER_NODE: u64 = 4;
 /// A larger partition takes over half a minute to move at the default rate.
 pub const PARTITION_BYTES_MAX: u64 = 2 << 30;

@@ -34,7 +34,7 @@ pub(super) struct Rest {
     vouch: Vouch,
     /// Whether the last tick has left the timer alone.
     is_resting: bool,
-    /// The worker's count at that tick.
+    /// The worker's count of ticks when this replica was last ticked.
     ticked_at: u64,
     /// On a leader, the applied index and the memory figure of its last heartbeats.
     sent: Option<(u64, u64)>,

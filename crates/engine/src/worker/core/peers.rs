@@ -16,7 +16,7 @@ use ringfort_wire::{ClusterMap, FrameKind, GroupId};
 
 impl Core {
     /// Asks for the links that this worker needs under `map`. Those between followers must be open before an election.
-    /// It has asked for those of the groups that are not `is_new`.
+    /// Only the groups for which `is_new` holds are looked at, because an earlier call has covered the others.
     pub(super) fn want_links(&mut self, map: &ClusterMap, is_new: impl Fn(GroupId) -> bool) {
         let cx = &mut self.cx;
         let (own, worker) = (&cx.options.node, cx.options.worker);

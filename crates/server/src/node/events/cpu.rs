@@ -2,7 +2,7 @@
 //!
 //! That happens when many nodes share a few machines. The few others could not lead for all, and would only become slow in turn.
 
-/// In a smaller cluster each node holds everything, and the slow ones' reports to each leader tell the same.
+/// Fewest members among which a node is excused. With three, each leader hears from all others how slow they are.
 const MEMBERS_MIN: usize = 4;
 /// How long the other nodes get to report that they wait too.
 const REPORTS_MS: u64 = 2000;
@@ -20,7 +20,7 @@ pub(super) struct CpuShortage {
 pub(super) enum Own {
     Fit,
     Waiting,
-    /// It still counts as slow, but loses no time.
+    /// The node still counts as slow, but loses no time.
     Recovering,
 }
 

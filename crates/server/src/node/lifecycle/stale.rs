@@ -148,7 +148,7 @@ impl Control {
         }
     }
 
-    /// Begins a new run of the data folder, and announces it. A limited vote puts that off.
+    /// Begins a new run of the data folder, and announces it to the keepers. A limited vote puts that off.
     pub(super) fn begin_run(self: &Rc<Self>) {
         if *self.shared.meta_vote.lock() != MetaVote::Full {
             return;
