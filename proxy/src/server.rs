@@ -50,6 +50,7 @@ use ringfort_session::clients::{Clients, ConnectionPermit, MemoryLimit, Sentinel
 use ringfort_session::metrics::{self, Exposition};
 use ringfort_wire::counters::Port;
 use ringfort_wire::{ClusterMap, PeerSecret};
+pub use serving::PORT_LINKS_MAX;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -78,6 +79,8 @@ pub struct ProxyOptions {
     pub deadline: Duration,
     /// Maximum number of client connections.
     pub client_connections_max: usize,
+    /// See [`PORT_LINKS_MAX`].
+    pub port_links_max: usize,
     /// The HTTP address for metrics and health checks.
     pub metrics: Option<SocketAddr>,
     /// The page that the metrics port serves.
@@ -119,6 +122,7 @@ impl ProxyOptions {
             listen,
             tls: None,
             seeds,
+            port_links_max: PORT_LINKS_MAX,
             workers: 1,
             secret: None,
             deadline: Duration::from_micros(ringfort_session::link::DEADLINE_US),

@@ -90,7 +90,11 @@ impl LeaseKeeper {
             let needed = |map| self.lease.borrow().needed(map, (port.now_us)());
             let mut others = map.as_deref().map(needed).unwrap_or_default();
             // The meta group is late at every start, which is no reason to ask others yet.
-            if let Some(map) = map.as_ref().filter(|_| self.until_us() == 0 && !self.has_link_failed.get()) {
+            let is_early = |map: &&Arc<ClusterMap>| {
+                !self.has_link_failed.get()
+                    || self.ticks_without_lease.get() < LOST_TICKS * start_slowness(map)
+            };
+            if let Some(map) = map.as_ref().filter(|_| self.until_us() == 0).filter(is_early) {
                 others.retain(|node| map.meta.peers().any(|replica| replica.node == **node));
             }
             for node in others
@@ -157,7 +161,8 @@ impl LeaseKeeper {
                 self.lease.borrow_mut().handle_absence(&node, started_us, (port.now_us)());
                 self.publish(port);
             }
-            sleep(RECONNECT_PAUSE).await;
+            let slowness = if self.until_us() == 0 { start_slowness(&map) } else { 0 };
+            sleep(RECONNECT_PAUSE * (1 + slowness)).await;
         }
         node
     }
@@ -201,4 +206,9 @@ impl LeaseKeeper {
             self.lease.borrow_mut().receive(node, grant, sent_us, &known);
         }
     }
+}
+
+/// How much more patience a port has before its first lease. All nodes of a large cluster may be starting, and asking the same few.
+fn start_slowness(map: &ClusterMap) -> u32 {
+    map.nodes.len() as u32 / 10
 }

@@ -42,10 +42,11 @@ impl Directory {
     ) -> io::Result<(Link, HelloAck)> {
         let check = |ack: &HelloAck| {
             peer::expect_node(ack, node)?;
-            if ack.cluster_id != map.cluster_id {
-                return Err(invalid("the node is not in this cluster"));
+            match ack.cluster_id {
+                id if id == map.cluster_id => Ok(()),
+                0 => Err(io::Error::other("the node has no cluster map yet")),
+                _ => Err(invalid("the node is not in this cluster")),
             }
-            Ok(())
         };
         let at =
             |address: String| async move { link::connect_within(time, &address, hello, secret, check).await };

@@ -68,3 +68,31 @@ fn a_nodes_workers_serve_everything_on_its_proxy_port_while_another_node_is_kill
     let report = checking.join().expect("the check ends").expect("the check can run");
     assert!(report.is_clean() && report.acknowledged > 0, "{report}\n{:#?}", report.violations);
 }
+
+#[test]
+#[cfg(debug_assertions)]
+fn a_worker_that_a_larger_cluster_cannot_spare_answers_its_clients_and_lets_them_go() {
+    use crate::support::cluster::HAND_OVER;
+    use crate::support::tool::{exits_with, subcommand};
+
+    let mut cluster = Cluster::prepare(Options { workers: 2, failpoints: true, ..Options::default() });
+    // That is enough for both workers of three nodes, and for one worker of four.
+    (0..4).for_each(|n| crate::failures::failpoints::control(&cluster, n, "limit.port_links=12\n"));
+    cluster.start_all();
+    let address = cluster.addresses[0].proxy;
+    let mut clients: Vec<_> = (0..4).map(|_| Client::connect(address)).collect();
+    clients.iter_mut().for_each(|client| assert!(client.call("INCR count").starts_with(':')));
+
+    let new = cluster.add_node();
+    cluster.start_node(new);
+    eventually("apply", HAND_OVER, || {
+        exits_with(subcommand(["apply"]).arg(cluster.config_path()), 0, "done")
+    });
+    let is_served =
+        |client: &mut Client| client.send(&encode_line("INCR count")).is_ok() && client.try_reply().is_ok();
+    let kept = clients.iter_mut().map(is_served).filter(|is_served| *is_served).count();
+    assert!((1..4).contains(&kept), "{kept} of four clients are still served");
+    for count in kept + 5..kept + 9 {
+        assert_eq!(Client::connect(address).call("INCR count"), format!(":{count}\r\n"));
+    }
+}

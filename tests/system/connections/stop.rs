@@ -13,6 +13,10 @@ use std::thread::JoinHandle;
 const REPLIES_BEFORE: u64 = 500;
 /// Number of concurrent clients.
 const CLIENTS: u64 = 4;
+/// The batches that a client sends ahead of its replies. A stopping proxy has only 5.5 s for all that it has read, and a busy
+/// machine would need longer for a megabyte.
+const BATCHES_AHEAD: usize = 3;
+const READS_PER_BATCH: u64 = 50;
 
 /// Starts a client that pipelines INCR and GET on its own counter until the connection closes. The thread returns the
 /// last value that was acknowledged.
@@ -20,15 +24,19 @@ fn count_up(address: SocketAddr, key: String, has_begun: mpsc::Sender<()>) -> Jo
     std::thread::spawn(move || {
         let mut client = Client::connect(address);
         let mut sender = client.sender();
-        // Each GET costs a round trip, and a stopping proxy has only 5.5 s for all commands that it has read.
+        // Each GET costs a round trip.
         let writes_per_read: u64 = if ringfort_testing::is_long_run() { 1 } else { 25 };
         let batch = [
             encode_line(&format!("INCR {key}")).repeat(writes_per_read as usize),
             encode_line(&format!("GET {key}")),
         ]
         .concat()
-        .repeat(50);
-        let sending = std::thread::spawn(move || while sender.write_all(&batch).is_ok() {});
+        .repeat(READS_PER_BATCH as usize);
+        let (answered, answers) = mpsc::channel();
+        let sending = std::thread::spawn(move || {
+            let mut turns = [(); BATCHES_AHEAD].into_iter().chain(answers);
+            while turns.next().is_some() && sender.write_all(&batch).is_ok() {}
+        });
         let mut last = 0;
         let error = loop {
             let reply = match client.try_reply() {
@@ -40,6 +48,10 @@ fn count_up(address: SocketAddr, key: String, has_begun: mpsc::Sender<()>) -> Jo
             if last == REPLIES_BEFORE {
                 has_begun.send(()).expect("the test listens");
             }
+            if last % (writes_per_read * READS_PER_BATCH) == 0 {
+                // The sender ends first if the connection has closed.
+                _ = answered.send(());
+            }
             if last % writes_per_read > 0 {
                 continue;
             }
@@ -50,7 +62,7 @@ fn count_up(address: SocketAddr, key: String, has_begun: mpsc::Sender<()>) -> Jo
             }
         };
         assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof, "after {last}: {error}");
-        drop(client);
+        drop((client, answered));
         sending.join().expect("it ends with the connection");
         last
     })

@@ -31,6 +31,11 @@ fn transfer(cluster: &Cluster, partition: u16, node: usize) {
     let read = format!("GET {}", cluster.key_in(partition, "k"));
     let address = cluster.addresses[node].client.to_string();
     eventually("the redirection", START, || contains(cluster.node_client(0).call(&read), &address));
+    // The former leader redirects from the start of the election, but counts the partition as its own until the end.
+    eventually("the new leader", START, || {
+        let group = cluster.groups_on(0)?.into_iter().find(|group| group["partition"] == partition);
+        equals(group.ok_or("no replica")?["leader"].clone(), format!("n{}", node + 1))
+    });
 }
 
 #[test]

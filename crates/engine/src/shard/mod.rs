@@ -583,6 +583,18 @@ impl Group {
         self.cx.replicas.preferred == self.cx.raft.replica()
     }
 
+    /// Whether no leader of this group has ever reached this replica.
+    pub(crate) fn has_had_no_leader(&self) -> bool {
+        self.cx.raft.last_index() == 0 && self.leadership.known_leader() == 0
+    }
+
+    /// Leaves the group's first election to the preferred replica, for the next tick.
+    pub(crate) fn await_preferred_leader(&mut self) {
+        if self.has_had_no_leader() && !self.is_preferred() {
+            self.cx.raft.restart_timer();
+        }
+    }
+
     /// Whether the group has never had a leader and this replica should be the first.
     pub(crate) fn awaits_first_leader(&self) -> bool {
         self.is_preferred() && (self.cx.raft.term() == 0 || self.is_new_child())

@@ -220,7 +220,9 @@ impl Shared {
 
     /// Reports why a link to a peer could not be opened.
     pub fn link_failed(&self, error: &std::io::Error) {
-        if ringfort_net::peer::is_refusal(error) || error.kind() == std::io::ErrorKind::InvalidData {
+        // The search for a successor asks every node. All members of a large cluster must not do that because some are starting.
+        let is_refusal = ringfort_net::peer::is_refusal(error) && !super::shell::refusals::is_starting(error);
+        if is_refusal || error.kind() == std::io::ErrorKind::InvalidData {
             self.turned_away.notify_one();
         }
     }

@@ -2,7 +2,7 @@
 
 use super::{HEARTBEAT_INTERVAL, NODE_TIMEOUT, send};
 use crate::link::Link;
-use crate::system::wall_us;
+use crate::system::{until_next, wall_us};
 use core::cell::{Cell, RefCell};
 use core::time::Duration;
 use ringfort_session::{Event, EventKind, NodeFrame, ProxyAnswer, ProxyIdentity, Query, QueryFrame};
@@ -174,7 +174,8 @@ impl KnownProxy {
                 biased;
                 kind = link.read_frame(&mut body) => break kind?,
                 request = queue.recv() => request.unzip(),
-                () = sleep(HEARTBEAT_INTERVAL) => (None, None),
+                // The heartbeats to all proxies share one wake-up.
+                () = sleep(until_next(HEARTBEAT_INTERVAL)) => (None, None),
             };
             if asker.as_ref().is_some_and(oneshot::Sender::is_closed) {
                 continue;

@@ -24,8 +24,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
-/// Timeout of a probe's handshake at each of the node's addresses, and then of its answer.
+/// Timeout of a probe's handshake at each of the node's addresses.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Timeout of the answer on a new link. The node has just answered the handshake, but all others may be asking it too.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout of the handshake with a member, at each of its addresses.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout of a write to the meta group. The requester does not wait longer either.
@@ -210,7 +212,7 @@ impl Control {
         }
     }
 
-    /// Sends one request to a node on a new link. `time` limits the handshake at each address, and then the answer.
+    /// Sends one request to a node on a new link. `time` limits the handshake at each address.
     pub(super) async fn query(
         &self,
         node: &NodeId,
@@ -226,7 +228,7 @@ impl Control {
             stream.write_all(question).await?;
             stream.read_frame(answer).await
         };
-        Ok((tokio::time::timeout(time, answered).await??, ack))
+        Ok((tokio::time::timeout(ANSWER_TIMEOUT, answered).await??, ack))
     }
 
     /// Probes a node. Returns its answer and the highest feature level that it supports.

@@ -196,11 +196,16 @@ impl Control {
         if hello.channel == Channel::Control {
             return Ok(());
         }
-        let map = self.shared.map().filter(|_| !self.inboxes.borrow().is_empty()).ok_or(Refusal::Starting)?;
+        // A node that waits at its start may have the map of a successor, which the peer must then look for.
+        let stored = || self.folder.map().ok().flatten().map(std::sync::Arc::new);
+        let map = self.shared.map().or_else(stored).ok_or(Refusal::Starting)?;
         if hello.cluster_id != map.cluster_id {
             // This node may be the one with the wrong folder. Its own links go to the nodes of that folder's map, and succeed.
             self.shared.turned_away.notify_one();
             return Err(Refusal::OtherCluster(map.name.clone()));
+        }
+        if self.inboxes.borrow().is_empty() {
+            return Err(Refusal::Starting);
         }
         if usize::from(hello.to_worker) >= self.inboxes.borrow().len() {
             return Err(Refusal::NoSuchWorker(hello.to_worker));

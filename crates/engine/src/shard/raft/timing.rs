@@ -95,6 +95,11 @@ impl Raft {
         self.set_rank(rank);
     }
 
+    /// Puts off the next campaign by a whole timeout.
+    pub(in crate::shard) fn restart_timer(&mut self) {
+        self.engine.election_elapsed = 0;
+    }
+
     /// Advances the clock by `ticks`. A leader sends heartbeats if `is_beat` is set.
     pub(crate) fn tick(&mut self, ticks: u64, is_beat: bool) {
         // Every election timeout is longer than the silent period, so voters that restart together can elect a leader

@@ -9,6 +9,7 @@ mod divergence;
 mod durability;
 mod feeds;
 mod hubs;
+mod large;
 mod leader_wait;
 mod local_reads;
 mod many;
@@ -196,7 +197,7 @@ fn leaving_idle_mode_loses_no_ticks() {
     assert!(n1.next_tick_us() <= woken_us + 10_000, "and now each by itself");
 }
 
-/// Three nodes with instant links. Each wakes at its next tick, or when it receives a message.
+/// Nodes with instant links. Each wakes at its next tick, or when it receives a message.
 struct Cluster {
     nodes: Vec<Core>,
     now_us: u64,
@@ -205,7 +206,7 @@ struct Cluster {
     /// How far each node's wall clock is off that.
     errors_ms: [i64; 3],
     /// How often each node has been woken.
-    wakes: [u64; 3],
+    wakes: Vec<u64>,
     /// A node whose disk is stalled, and the jobs that wait for it.
     stalled: Option<(usize, Vec<Job>)>,
     /// How long the jobs of each node take, such as its syncs.
@@ -217,15 +218,15 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Creates three nodes that have just started.
+    /// Creates the nodes of a map that have just started.
     fn new(map: &ClusterMap, now_us: u64) -> Self {
-        let nodes = (1..=3).map(|n| start(n, map, &MemDisk::new(), false)).collect();
+        let nodes = (1..=map.nodes.len() as u64).map(|n| start(n, map, &MemDisk::new(), false)).collect();
         Self {
             nodes,
             now_us,
             wall_ahead_ms: 0,
             errors_ms: [0; 3],
-            wakes: [0; 3],
+            wakes: vec![0; map.nodes.len()],
             stalled: None,
             job_us: [0; 3],
             slow_jobs: Vec::new(),
@@ -235,7 +236,7 @@ impl Cluster {
 
     /// What the clocks of node `n` show.
     fn now(&self, n: usize) -> Now {
-        let wall_ms = (self.now_us / 1000 + self.wall_ahead_ms).saturating_add_signed(self.errors_ms[n]);
+        let wall_ms = (self.now_us / 1000 + self.wall_ahead_ms).saturating_add_signed(self.errors_ms[n % 3]);
         Now { boot_us: self.now_us, wall_ms }
     }
 
@@ -244,7 +245,7 @@ impl Cluster {
         let until_us = self.now_us + us;
         while self.now_us < until_us {
             self.now_us += 1_000;
-            for n in (0..3).filter(|n| !is_off(*n)) {
+            for n in (0..self.nodes.len()).filter(|n| !is_off(*n)) {
                 let now = self.now(n);
                 if self.nodes[n].next_tick_us() <= self.now_us {
                     self.nodes[n].pass_time(now);
@@ -254,7 +255,7 @@ impl Cluster {
                     self.settle(n, now);
                 }
             }
-            for from in (0..3).filter(|n| !is_off(*n)) {
+            for from in (0..self.nodes.len()).filter(|n| !is_off(*n)) {
                 let mut sent = Vec::new();
                 let number = |node: &NodeId| usize::from(node.0.as_bytes()[1] - b'1');
                 self.nodes[from].send_raft_output(|to, _, bytes| sent.push((number(to), bytes.to_vec())));
@@ -287,7 +288,9 @@ impl Cluster {
         let jobs = self.nodes[n].take_jobs();
         match &mut self.stalled {
             Some((stalled, held)) if *stalled == n => held.extend(jobs),
-            _ => self.slow_jobs.extend(jobs.into_iter().map(|job| (n, self.now_us + self.job_us[n], job))),
+            _ => {
+                self.slow_jobs.extend(jobs.into_iter().map(|job| (n, self.now_us + self.job_us[n % 3], job)))
+            }
         }
         for (_, _, job) in
             self.slow_jobs.extract_if(.., |(node, end_us, _)| *node == n && *end_us <= self.now_us)
@@ -313,7 +316,7 @@ fn idle_nodes_wake_rarely_keep_their_leaders_and_detect_one_that_is_gone() {
     cluster.run(5_000_000, |_| false);
     let terms = cluster.led_terms(&[0, 1, 2]);
     assert_eq!(terms.len(), map.groups.len() + 1, "all groups are led");
-    cluster.wakes = [0; 3];
+    cluster.wakes.fill(0);
     cluster.run(10_000_000, |_| false);
     assert_eq!(cluster.led_terms(&[0, 1, 2]), terms, "nobody campaigned");
     // Each node wakes ten times a second by itself, and also for the messages of the other two.
@@ -356,7 +359,7 @@ fn a_wall_clock_that_jumps_puts_no_heartbeat_off_for_long() {
     let mut cluster = Cluster::new(&sample_map(), 1_000_000);
     cluster.run(5_000_000, |_| false);
     let terms = cluster.led_terms(&[0, 1, 2]);
-    cluster.wakes = [0; 3];
+    cluster.wakes.fill(0);
     let mut random = 1_u64;
     for _ in 0..1_000 {
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);

@@ -14,15 +14,17 @@ use crate::shard::scripts::ScriptSettings;
 use crate::shard::{Group, memory};
 use ringfort_wire::GroupId;
 
-/// Ticks between two campaigns of the first leader of a new group (30 ms).
+/// Ticks between two campaigns of the first leader of a new group (30 ms). While a large cluster starts, they are ten times rarer.
 const FIRST_CAMPAIGN_TICKS: u64 = 30 / TICK_MS;
 /// Ticks between two checks of expired keys and of the memory limit (100 ms).
 const EXPIRE_TICKS: u64 = 100 / TICK_MS;
 /// Ticks between two searches for clients that have waited too long (200 ms).
 const OVERDUE_TICKS: u64 = 200 / TICK_MS;
-/// Most nodes of a cluster whose leaders renew their leases before a read needs them. A larger one has so many partitions that
-/// the renewals would outnumber the reads.
-const RENEWING_NODES_MAX: usize = 8;
+/// Most nodes of a cluster that starts without delay, and whose leaders renew their leases before a read needs them. A larger one
+/// has so many partitions that the renewals would outnumber the reads.
+const SMALL_CLUSTER_NODES: usize = 8;
+/// What each node of a larger cluster adds to the time in which a worker [is starting](Core::is_starting) (250 ms).
+const START_TICKS_PER_NODE: u64 = 250 / TICK_MS;
 
 impl Core {
     /// Counts the ticks that have elapsed, and returns whether there were any. Call it at [`Self::next_tick_us`],
@@ -31,12 +33,28 @@ impl Core {
         let Some((ticks, late_us)) = self.cx.time.take_due_ticks(now) else { return false };
         self.health.count_delay(late_us);
         self.rounds.age_scripts(&mut self.cx, late_us / TICK_US);
-        if let Err(error) = self.tick(ticks, now) {
-            self.cx.time.fail(error);
+        let mut left = ticks;
+        while left != 0 {
+            let part = self.cx.time.first_part(left);
+            left -= part;
+            if let Err(error) = self.tick_part(part, left == 0, now) {
+                self.cx.time.fail(error);
+                break;
+            }
         }
         self.check_activity();
-        self.cx.time.plan_next_wake(now);
+        let may_skip = self.meta.may_pulse_late() && self.cx.groups.awake().next().is_none();
+        self.cx.time.plan_next_wake(may_skip, now);
         true
+    }
+
+    /// Whether this worker of a large cluster has only just started for the first time. All nodes may then be opening their links on a few shared cores.
+    /// Hurried elections would add to that work, and put the leaders in the wrong places.
+    fn is_starting(&self) -> bool {
+        let nodes = self.cx.ports.map.as_ref().map_or(0, |map| map.nodes.len());
+        !self.cx.options.has_run
+            && nodes > SMALL_CLUSTER_NODES
+            && self.cx.time.ticks() < START_TICKS_PER_NODE * nodes as u64
     }
 
     /// If the worker is about to become idle, checks for ongoing work that does not call `Time::mark_active` itself.
@@ -44,13 +62,15 @@ impl Core {
         if !self.cx.time.is_about_to_idle() {
             return;
         }
+        let is_starting = self.is_starting();
+        let can_wait = |group: &Group| group.is_quiescent() || is_starting && group.has_had_no_leader();
         let is_active = self.cx.ports.map.is_none()
             || self.has_moving_group()
             || self.replicas.are_changing(&self.cx)
             || self.storage.is_busy()
             || self.has_background_work()
             || self.commands.has_waiting_clients(&self.cx)
-            || !self.cx.groups.awake().all(Group::is_quiescent);
+            || !self.cx.groups.awake().all(can_wait);
         if is_active {
             self.cx.time.mark_active();
         }
@@ -67,17 +87,21 @@ impl Core {
 
     /// Advances the worker by `ticks` ticks, and does the periodic work that is due.
     ///
-    /// [`Self::pass_time`] decides when to call this. Only the last of the ticks may be a multiple of the idle
-    /// interval, or periodic work would be skipped.
+    /// Only the last of the ticks may be a multiple of the idle interval, or periodic work would be skipped.
     ///
     /// # Errors
     /// The log cannot be maintained. The process must stop.
     pub fn tick(&mut self, ticks: u64, now: Now) -> anyhow::Result<()> {
+        self.tick_part(ticks, true, now)
+    }
+
+    /// Like [`Self::tick`]. Pulses and reports wait for the last part of a wake-up's ticks.
+    fn tick_part(&mut self, ticks: u64, is_last: bool, now: Now) -> anyhow::Result<()> {
         self.cx.time.advance(ticks);
         let is_slow_beat = self.wake_regularly(now);
         self.commands.renew_libraries_allowance();
         let is_beat = self.cx.time.is_beat();
-        let is_report_due = self.cx.time.is_report_due();
+        let is_report_due = is_last && self.cx.time.is_report_due();
         self.meta.tick_pulse(&mut self.cx, ticks, is_report_due, now);
         if !self.follow_verdicts() && is_beat {
             self.vouch_for_groups();
@@ -92,8 +116,10 @@ impl Core {
             self.storage.check_disk_space(&mut self.cx, self.rounds.is_replaying());
         }
         let lacks_space = self.storage.lacks_space();
+        // Until all nodes have their links and their first logs, what they wait for says nothing about their health.
+        let judged_ticks = if self.is_starting() { 0 } else { ticks };
         let by_speed =
-            self.health.update(&self.cx, &mut self.storage, ticks, self.rounds.is_replaying(), now);
+            self.health.update(&self.cx, &mut self.storage, judged_ticks, self.rounds.is_replaying(), now);
         let fitness = if lacks_space { Fitness::CannotWrite } else { by_speed.min(by_clock) };
         self.wake_for_changes(fitness);
         let is_any_awake = self.cx.groups.has_awake_partition();
@@ -172,16 +198,20 @@ impl Core {
         let settings = map.zip(self.settings);
         let write_refusal = self.storage.is_disk_full().then_some(DISK_FULL);
         let is_recovering = fitness == Fitness::Slow && self.cx.shared.health.is_recovering();
-        let renews_ahead = self.renews_leases_ahead();
+        let (renews_ahead, is_starting) = (self.renews_leases_ahead(), self.is_starting());
+        let may_campaign = self.cx.time.is_every(FIRST_CAMPAIGN_TICKS * if is_starting { 10 } else { 1 });
         for group in self.cx.groups.awake_mut() {
             group.count_dozed_ticks(self.cx.time.ticks() - ticks..self.cx.time.ticks());
             group.set_fitness(fitness);
             group.set_recovering(is_recovering);
             group.refuse_tried_writes(write_refusal);
+            if is_starting {
+                group.await_preferred_leader();
+            }
             let mut is_busy = group.tick(ticks, is_beat, &mut self.cx.ports);
             is_busy |= group.age_acceptance(ticks, now);
             is_busy |= is_beat && renews_ahead && group.keep_lease(now);
-            if self.cx.time.is_every(FIRST_CAMPAIGN_TICKS) && group.awaits_first_leader() {
+            if may_campaign && group.awaits_first_leader() {
                 // The links of a new cluster come up one by one, and nobody else leads yet, so campaign again soon.
                 group.raft_mut().campaign();
                 is_busy = true;
@@ -204,7 +234,7 @@ impl Core {
     }
 
     pub(super) fn renews_leases_ahead(&self) -> bool {
-        self.cx.ports.map.as_ref().is_none_or(|map| map.nodes.len() <= RENEWING_NODES_MAX)
+        self.cx.ports.map.as_ref().is_none_or(|map| map.nodes.len() <= SMALL_CLUSTER_NODES)
     }
 
     /// Advances the protocols that take a step every 100 ms.

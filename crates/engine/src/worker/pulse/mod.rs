@@ -54,6 +54,8 @@ pub struct Pulses {
     /// The number of regular pulses so far, from a random start.
     turn: usize,
     is_stalled: bool,
+    /// The most ticks that may lie between two regular pulses.
+    interval: u64,
     /// The version of the last urgent note that all keepers were sent, and the tick of that.
     hurried: (u64, u64),
     output: Vec<Output>,
@@ -85,6 +87,7 @@ impl Pulses {
             keepers: OrderedMap::new(),
             source: None,
             is_stalled: false,
+            interval: PULSE_TICKS,
             hurried: (0, 0),
             output: Vec::new(),
         }
@@ -108,6 +111,11 @@ impl Pulses {
         self.board.retain(members);
         self.shared.heard_mut().retain(|node, _| members.contains(&node));
         self.judge_all();
+    }
+
+    /// Sets whether the keepers are told that every other pulse may be left out. The caller may do that once each has answered.
+    pub fn allow_half_rate(&mut self, is_allowed: bool) {
+        self.interval = PULSE_TICKS << u8::from(is_allowed);
     }
 
     /// Lets time pass. `due` counts the pulses that have become due, one for every [`PULSE_TICKS`] on the clock. `is_stalled` is set
@@ -264,12 +272,17 @@ impl Pulses {
     }
 
     fn pulses_per_answer(&self) -> u64 {
-        if self.keepers.contains_key(&self.own.node) { 1 } else { PULSES_PER_ANSWER }
+        match self.interval {
+            _ if self.keepers.contains_key(&self.own.node) => 1,
+            PULSE_TICKS => PULSES_PER_ANSWER,
+            // The readings of the keeper's clock come with the answers, and must not get too old.
+            _ => 2,
+        }
     }
 
     /// The most ticks between two regular answers of one keeper.
     fn answer_ticks(&self) -> u64 {
-        PULSE_TICKS * self.other_keepers().count().max(1) as u64 * self.pulses_per_answer()
+        self.interval * self.other_keepers().count().max(1) as u64 * self.pulses_per_answer()
     }
 
     fn pulse_for(&self, node: &NodeId) -> Option<Pulse> {
@@ -277,11 +290,13 @@ impl Pulses {
         let count = self.other_keepers().count();
         let place = self.other_keepers().position(|other| other == node);
         let turns = place.map_or(1, |place| count - (self.turn + count - place) % count);
+        let next_ticks = turns as u64 * self.interval;
         Some(Pulse {
             from: self.own.clone(),
             is_stalled: self.is_stalled,
-            wants_answer: keeper.fresh_until == 0 || self.pulses_per_answer() <= keeper.quiet_pulses + 1,
-            next_ms: (turns as u64 * PULSE_TICKS * TICK_MS) as u16,
+            wants_answer: keeper.fresh_until <= self.ticks + next_ticks
+                || self.pulses_per_answer() <= keeper.quiet_pulses + 1,
+            next_ms: (next_ticks * TICK_MS) as u16,
             seen: keeper.seen,
             wants_all_notes: self.source.as_ref() == Some(node),
             kept_version: keeper.kept_version,

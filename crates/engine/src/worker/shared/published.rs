@@ -24,7 +24,7 @@ pub(in crate::worker) struct Published {
     pub(super) digests: Mutex<Vec<(GroupId, u64, u64)>>,
     /// The share of a CPU that the worker used in the last minute.
     pub(in crate::worker) busy_percent: AtomicU8,
-    /// The time of the worker's last tick, µs.
+    /// The time of the worker's last tick, µs. A worker that may leave out its next wake-up names the time of that.
     pub(in crate::worker) ticked_us: AtomicU64,
     /// The commands that the worker's proxy has answered.
     pub(in crate::worker) port_commands: AtomicU64,

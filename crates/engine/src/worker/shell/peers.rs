@@ -2,12 +2,13 @@
 
 use super::super::ports::LINK_BYTES_KEPT;
 use super::super::unreached::UNREACHED_AFTER_US;
-use super::refusals::Refusals;
+use super::refusals::{Refusals, is_starting};
 use super::{LARGE_READ_BYTES, READ_BYTES, Shell};
 use crate::clock::{Clock as _, SystemClock};
 use crate::failpoint::{self, Point};
+use crate::worker::pulse::HeardNode;
 use ringfort_net::link::{Link, LinkHandler, OutgoingLink};
-use ringfort_net::system::spawn_local;
+use ringfort_net::system::{spawn_local, until_next};
 use ringfort_net::{limit_unacknowledged, meta_request, peer, stream};
 use ringfort_resp::level;
 use ringfort_ring::NodeId;
@@ -23,6 +24,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time allowed for a client's meta request. A proxy allows the same for any command.
 const META_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time between two looks at the boards for a node that may be starting, and their number before it is called anyway (5 s).
+const LOOK_PAUSE: Duration = Duration::from_millis(100);
+const LOOKS_MAX: usize = 50;
 
 impl Shell {
     /// Opens the links that the core has begun to need.
@@ -49,6 +53,7 @@ impl Shell {
             worker,
             refusals: Refusals::default(),
             trying_since_us: None,
+            may_be_starting: true,
         };
         link.run(handler, &self.read_buffer).await;
         self.shared.unreached.remove(&node);
@@ -187,9 +192,26 @@ struct PeerHandler<'a> {
     refusals: Refusals,
     /// When the first of the attempts began that have all failed.
     trying_since_us: Option<u64>,
+    /// Whether the peer has not been called yet, or has said that it is starting.
+    may_be_starting: bool,
 }
 
 impl PeerHandler<'_> {
+    /// Waits until the boards hear the peer, unless it is a keeper. A node that is starting refuses a link only after the handshake,
+    /// and dozens of callers would keep it from ever getting ready.
+    async fn await_start(&self) {
+        let shared = &self.shell.shared;
+        if shared.map().is_none_or(|map| !map.has_pulse() || map.keepers().contains(&self.node)) {
+            return;
+        }
+        for _ in 0..LOOKS_MAX {
+            if shared.pulse.heard().get(self.node).is_some_and(HeardNode::is_heard) {
+                return;
+            }
+            tokio::time::sleep(until_next(LOOK_PAUSE)).await;
+        }
+    }
+
     /// Records how an attempt to connect has ended that began at `began_us`.
     fn record_attempt(&mut self, began_us: u64, error: Option<&io::Error>) {
         let unreached = &self.shell.shared.unreached;
@@ -214,8 +236,12 @@ impl LinkHandler for PeerHandler<'_> {
     }
 
     async fn connect(&mut self) -> io::Result<(Link, HelloAck)> {
+        if self.may_be_starting {
+            self.await_start().await;
+        }
         let began_us = SystemClock.now().boot_us;
         let connected = self.shell.connect_long_lived(self.node, Channel::Raft, self.worker).await;
+        self.may_be_starting = connected.as_ref().is_err_and(is_starting);
         // This link carries the node's pulses or heartbeats, so it notices a cut even in an idle cluster.
         if self.shell.worker == 0 && self.worker == 0 {
             self.record_attempt(began_us, connected.as_ref().err());

@@ -3,6 +3,11 @@
 /// The reason with which a node refuses links until its workers run.
 pub const STARTING: &str = "this node is still starting";
 
+/// Whether a link has failed for that reason.
+pub(in crate::worker) fn is_starting(error: &std::io::Error) -> bool {
+    error.to_string().contains(STARTING)
+}
+
 /// How long a peer may refuse before a warning is logged, µs. It may only lack the newest map.
 const PATIENCE_US: u64 = 5_000_000;
 

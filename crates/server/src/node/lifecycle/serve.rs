@@ -134,6 +134,10 @@ fn start_proxy(node: &Node, inboxes: &[Arc<Inbox>]) -> anyhow::Result<Option<Run
         secret: control.secret.clone(),
         front: control.config.front_within(&node.config),
         map_source: MapSource::Node,
+        port_links_max: ringfort_engine::failpoint::limit(
+            "port_links",
+            ringfort_proxy::server::PORT_LINKS_MAX as u64,
+        ) as usize,
         memory_limit: control.shared.clients.memory_limit(),
         ..ProxyOptions::new(listen, seeds)
     };

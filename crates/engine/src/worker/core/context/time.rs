@@ -3,7 +3,8 @@
 //! Every wake-up costs tens of microseconds, whatever it does. So an idle worker wakes only every [`IDLE_TICKS`] ticks.
 //! It then sends its own heartbeats, and its answers to other leaders' heartbeats, which it holds back until then. A
 //! peer that relies on either waits at least [`ELECTION_TICKS_MIN`] ticks, more than twice that interval. Idle workers
-//! whose wall clocks agree wake at the same moment, so their messages cause no extra wake-ups.
+//! whose wall clocks agree wake at the same moment, so their messages cause no extra wake-ups. A worker whose groups all
+//! doze may leave out every other wake-up, and then does its work at the next one.
 //!
 //! # Invariants
 //! - Between any two moments, at most one tick more is counted than has elapsed. Due ticks are counted **before** a
@@ -28,6 +29,11 @@ const NOTICE_TICKS: u64 = 5;
 pub(crate) const TICK_US: u64 = TICK_MS * 1000;
 const IDLE_MS: u64 = IDLE_TICKS * TICK_MS;
 
+/// Idle ticks after which a worker tells the others that it may leave out wake-ups (1 s), and after which it does. It has had an
+/// answer from every keeper in between.
+const DROWSY_TICKS: u64 = 10 * IDLE_TICKS;
+const SKIPPING_TICKS: u64 = 3 * DROWSY_TICKS;
+
 /// Ticks between two alignments of an idle worker's wake-ups with the wall clock (1 s).
 const ALIGN_TICKS: u64 = 10 * IDLE_TICKS;
 
@@ -45,6 +51,8 @@ pub(crate) struct Time {
     idle_at: u64,
     /// Tick up to which even an idle worker wakes for every tick.
     watchful_until: u64,
+    /// Whether the next wake-up of an idle worker is left out.
+    skips_wake: bool,
     /// Tick from which the wake-ups are aligned again.
     align_at: u64,
     /// Whether heartbeats have become due since messages were last sent.
@@ -82,10 +90,6 @@ impl Time {
         if ticks == 0 {
             return None;
         }
-        debug_assert!(
-            self.ticks % IDLE_TICKS + ticks <= IDLE_TICKS,
-            "what is done at its multiples is not passed over"
-        );
         // After a stall, drop the missed ticks. Catching up would fire election timeouts before the waiting messages
         // are read.
         let late_us = now.boot_us - (self.ticked_us + ticks * TICK_US);
@@ -96,15 +100,31 @@ impl Time {
         Some((ticks, late_us))
     }
 
+    /// How many of `ticks` may be counted at once, so that nothing is passed over that is done at a multiple of the idle interval.
+    pub(crate) fn first_part(&self, ticks: u64) -> u64 {
+        ticks.min(IDLE_TICKS - self.ticks % IDLE_TICKS)
+    }
+
     /// The ms that an idle worker has slept through so far, which its next wake-up will count.
     pub(crate) fn uncounted_ms(&self, now: Now) -> u64 {
         (now.boot_us.saturating_sub(self.ticked_us) / 1000).min(IDLE_MS)
     }
 
     /// Decides when the worker wakes next. Call it after the due ticks have been counted.
-    pub(crate) fn plan_next_wake(&mut self, now: Now) {
+    pub(crate) fn plan_next_wake(&mut self, may_skip: bool, now: Now) {
         self.align_idle_wakes(now);
+        self.skips_wake = may_skip && self.may_leave_out(now.wall_ms + self.first_part(IDLE_TICKS) * TICK_MS);
         self.promised = self.stride();
+    }
+
+    /// Whether the worker has been idle for long enough to leave out the wake-up near `wall_ms`. All workers leave out the same ones.
+    pub(crate) fn may_leave_out(&self, wall_ms: u64) -> bool {
+        self.idle_at + SKIPPING_TICKS <= self.ticks && (wall_ms + IDLE_MS / 2) / IDLE_MS % 2 == 1
+    }
+
+    /// Whether the worker has been idle for so long that it may soon leave out wake-ups.
+    pub(crate) fn is_drowsy(&self) -> bool {
+        self.idle_at + DROWSY_TICKS <= self.ticks
     }
 
     /// Whether the worker is idle, or becomes so within the next few ticks.
@@ -154,7 +174,7 @@ impl Time {
     /// Ticks until the next wake-up: 1, or for an idle worker the ticks until its next heartbeats.
     #[inline]
     fn stride(&self) -> u64 {
-        if self.sleeps() { IDLE_TICKS - self.ticks % IDLE_TICKS } else { 1 }
+        if self.sleeps() { self.first_part(IDLE_TICKS) + u64::from(self.skips_wake) * IDLE_TICKS } else { 1 }
     }
 
     #[inline]
@@ -175,7 +195,7 @@ impl Time {
     /// Keeps the worker out of idle mode for the next 200 ms.
     #[inline]
     pub(crate) fn mark_active(&mut self) {
-        self.idle_at = self.ticks + ACTIVE_TICKS;
+        (self.idle_at, self.skips_wake) = (self.ticks + ACTIVE_TICKS, false);
     }
 
     /// Whether leaders send heartbeats in this tick. All groups do so together, so that they share one write to each

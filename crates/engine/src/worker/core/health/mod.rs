@@ -96,6 +96,7 @@ impl Health {
     }
 
     /// Counts what the last `ticks` have lost, publishes the result, and returns the fitness of this worker's replicas.
+    /// With no ticks, what was lost since the last call is forgotten.
     pub(super) fn update(
         &mut self,
         cx: &Context,
@@ -104,8 +105,8 @@ impl Health {
         is_replaying: bool,
         now: Now,
     ) -> Fitness {
-        let [late_us, append_us, network_us] =
-            [&mut self.late_us, &mut self.append_us, &mut self.network_us].map(std::mem::take);
+        let [late_us, append_us, network_us] = [&mut self.late_us, &mut self.append_us, &mut self.network_us]
+            .map(|us| std::mem::take(us) * ticks.min(1));
         let disk = storage.tick_disk_health(ticks, late_us, now);
         // A replay waits for its reads of the log, which says nothing about the node's health afterwards.
         if self.cpu_clock.is_some() && !self.is_turned_off && !is_replaying {

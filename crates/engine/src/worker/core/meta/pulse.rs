@@ -25,6 +25,8 @@ const RENEWAL_PULSES: usize = 4;
 #[derive(Debug)]
 pub(super) struct NodePulse {
     pulses: Pulses,
+    /// Whether this node may leave out wake-ups and pulses. A keeper must notice late pulses, and a cache's node must renew its lease.
+    may_be_late: bool,
     /// When pulses were last due.
     due_us: u64,
     /// How often the announcements have aged, and how often they still must after the last change of these versions of the verdicts
@@ -42,6 +44,7 @@ impl NodePulse {
         let own = Process { node: shared.node.clone(), run: shared.run_id as u64, workers: shared.workers };
         Self {
             pulses: Pulses::new(own, Arc::clone(&shared.pulse)),
+            may_be_late: false,
             due_us: 0,
             aged: 0,
             ages_left: 0,
@@ -52,9 +55,16 @@ impl NodePulse {
 
     /// Returns the number of pulses that are due. A worker with long turns makes up for those that it has missed, or the keepers
     /// would doubt it just when it can least answer.
-    fn count_due(&mut self, now: Now) -> usize {
-        let elapsed_us = now.boot_us.saturating_sub(std::mem::replace(&mut self.due_us, now.boot_us));
-        ((elapsed_us + PULSE_US / 2) / PULSE_US).clamp(1, u8::MAX.into()) as usize
+    fn count_due(&mut self, cx: &Context, now: Now) -> usize {
+        let elapsed_us = now.boot_us.saturating_sub(self.due_us);
+        let count = (elapsed_us + PULSE_US / 2) / PULSE_US;
+        if self.may_be_late && count < 2 && cx.time.may_leave_out(now.wall_ms) {
+            return 0;
+        }
+        self.due_us = now.boot_us;
+        let has_left_out =
+            self.may_be_late && count == 2 && cx.time.may_leave_out(now.wall_ms + PULSE_US / 1000);
+        if has_left_out { 1 } else { count.clamp(1, u8::MAX.into()) as usize }
     }
 
     /// Renews some of the announcements of the nodes that are heard. The others expire.
@@ -75,20 +85,30 @@ impl NodePulse {
 impl Meta {
     /// Follows the members and keepers of a new map.
     pub(crate) fn follow_keepers(&mut self, cx: &Context, map: &ClusterMap) {
+        let keepers = map.keepers();
+        self.pulse.may_be_late =
+            map.has_pulse() && !keepers.contains(&&cx.options.node) && map.node_leases().is_none();
         if cx.options.worker == 0 && map.has_pulse() {
-            self.pulse.pulses.follow(&map.nodes.iter().map(|node| &node.id).collect(), &map.keepers());
+            self.pulse.pulses.follow(&map.nodes.iter().map(|node| &node.id).collect(), &keepers);
         }
+    }
+
+    pub(crate) fn may_pulse_late(&self) -> bool {
+        self.pulse.may_be_late
     }
 
     /// Runs at every tick, before the replicas tick. `is_due` is set every [`PULSE_TICKS`].
     pub(crate) fn tick_pulse(&mut self, cx: &mut Context, ticks: u64, is_due: bool, now: Now) {
-        cx.shared.published_by(cx.options.worker).ticked_us.store(now.boot_us, Relaxed);
+        let is_drowsy = self.pulse.may_be_late && cx.time.is_drowsy();
+        let ticked_us = now.boot_us + u64::from(is_drowsy) * PULSE_US;
+        cx.shared.published_by(cx.options.worker).ticked_us.store(ticked_us, Relaxed);
         if cx.options.worker != 0 || !cx.ports.map.as_ref().is_some_and(|map| map.has_pulse()) {
             return;
         }
         let ticked_us = |worker| cx.shared.published_by(worker).ticked_us.load(Relaxed);
         let is_stalled = (1..cx.shared.workers).any(|worker| ticked_us(worker) + STALLED_US < now.boot_us);
-        let due = if is_due { self.pulse.count_due(now) } else { 0 };
+        let due = if is_due { self.pulse.count_due(cx, now) } else { 0 };
+        self.pulse.pulses.allow_half_rate(is_drowsy);
         self.pulse.pulses.tick(ticks, due, is_stalled);
         self.send_pulses(cx, now.boot_us);
         if self.pulse.pulses.is_about_to_accuse() {
@@ -108,11 +128,11 @@ impl Meta {
         let versions = (shared.pulse.verdicts(), shared.leaders.version());
         if std::mem::replace(&mut pulse.versions, versions) != versions || map.is_none() {
             pulse.ages_left = shared.leaders.life();
+            shared.stirred.notify_one();
         }
         if pulse.ages_left != 0 {
             map.into_iter().for_each(|map| pulse.renew_announcements(cx, map));
             pulse.ages_left = (pulse.ages_left - 1).max(shared.leaders.age().into());
-            shared.stirred.notify_one();
         }
     }
 

@@ -44,6 +44,11 @@ impl Reporting {
     /// Announces the worker's use if that is due, and returns whether the size of any partition has changed since the last call.
     pub(super) fn exchange_usage(&mut self, cx: &mut Context, now: Now) -> bool {
         self.announcements.check_usage(cx, now);
+        // The budgets are work for all partitions of the cluster, and in a large one some size changes at every tick.
+        let slowness = u64::from(cx.ports.map.as_deref().map_or(1, crate::worker::leaders::slowness));
+        if slowness > 1 && !cx.time.is_every(slowness * super::PUBLISH_TICKS) {
+            return false;
+        }
         let version = cx.shared.leaders.sizes_version();
         std::mem::replace(&mut self.sizes_version, version) != version
     }
