@@ -113,7 +113,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         );
         if let Some(id) = args.plan.as_deref().filter(|id| !id.trim().eq_ignore_ascii_case(&planned.id())) {
             anyhow::bail!(
-                "the plan is now {}, not {}: the cluster or the file has changed. Review it again with `ringfort plan`",
+                "the plan is now {}, not {}: the cluster or the file has changed, or the id is mistyped. Review it again with `ringfort plan`",
                 planned.id(),
                 escape(id)
             );
@@ -158,7 +158,9 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let leaders = moves_leaders.then(|| wait_for_leaders(config, target, epoch)).transpose()?;
     ended.iter().for_each(|map| report_done(map, started_us));
     match leaders {
-        Some(Err(absent)) => _ = out(&format!("other nodes lead until {absent} can: see `ringfort status`")),
+        Some(Err(absent)) => {
+            _ = out(&format!("other nodes lead some partitions until {absent} can: see `ringfort status`"))
+        }
         Some(Ok(sentence)) if planned.changes_leaders() => _ = out(&sentence),
         _ => {}
     }
@@ -362,11 +364,14 @@ fn wait_for_leaders(config: &Config, target: &Target, epoch: u64) -> anyhow::Res
                 status.leadership.sentences.first().map_or("the leaders are spread", String::as_str);
             return Ok(Ok(sentence.to_owned()));
         }
-        let is_down =
-            |id: &&str| status.nodes.iter().any(|node| node.id.0 == *id && node.state == NodeState::Down);
+        // A slow node gets no leadership for half a minute.
+        let cannot_lead = |id: &&str| {
+            let mut nodes = status.nodes.iter().filter(|node| node.id.0 == *id);
+            nodes.any(|node| node.state == NodeState::Down || node.is_disk_slow || node.slow_reason.is_some())
+        };
         if awaited.len() < fewest {
             (fewest, progress_us) = (awaited.len(), now_us);
-        } else if now_us > progress_us + TRANSFER_WAIT_US || fewest > 0 && awaited.iter().all(is_down) {
+        } else if now_us > progress_us + TRANSFER_WAIT_US || fewest > 0 && awaited.iter().all(cannot_lead) {
             return Ok(Err(sort::distinct(awaited).join(", ")));
         }
         name_wait("the leaders to move");

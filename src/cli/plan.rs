@@ -94,6 +94,9 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
                 "id       {0}: `ringfort apply --plan {0}` carries out no other plan",
                 planned.id()
             ));
+            if planned.plan.is_provisional {
+                out("         it then stops after the split, on whose result the moves depend");
+            }
         }
     }
     Ok(if planned.plan.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(CHANGES) })

@@ -30,7 +30,8 @@ async fn keep_querying(control: Rc<Control>, node: NodeId) {
             None if is_loading() => control.shared.leaders.forget(&node),
             None => {}
         }
-        tokio::time::sleep(QUERY_INTERVAL).await;
+        // Each query is a handshake, and all nodes of a large cluster may be loading.
+        tokio::time::sleep(QUERY_INTERVAL * control.config.nodes.len().div_ceil(8) as u32).await;
         if !is_loading() {
             return;
         }

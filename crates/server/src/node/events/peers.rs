@@ -105,9 +105,12 @@ impl Peers {
         }
         let peer = self.0.get(node)?.0.borrow();
         let past = peer.past_problem.clone().filter(|(_, ended)| ended.elapsed() < EXPLAINS_FOR);
+        let is_silent = control.shared.pulse.has_board()
+            && control.shared.pulse.heard().get(node).is_some_and(|heard| !heard.is_heard());
         match peer.condition.as_deref()? {
             gone @ (LOST | STOPPING) => Some(gone.to_owned()),
-            _ if peer.reported?.elapsed() > OVERDUE => Some("does not answer".to_owned()),
+            // A node's last note counts as a report until all keepers have missed it, which may take a second.
+            _ if peer.reported?.elapsed() > OVERDUE || is_silent => Some("does not answer".to_owned()),
             "" => past.map(|(problem, _)| problem),
             problem => Some(problem.to_owned()),
         }

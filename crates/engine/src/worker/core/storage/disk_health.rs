@@ -119,9 +119,11 @@ impl DiskHealth {
     }
 
     /// Logs when that write becomes too old, and when that has ended.
-    fn report_unsynced(&mut self, now_us: u64) {
+    fn report_unsynced(&mut self, late_us: u64, now_us: u64) {
         let age_ms = self.unsynced_since_us().map_or(0, |us| now_us.saturating_sub(us) / 1000);
-        let is_old = age_ms >= UNSYNCED_MS_MAX;
+        // After a pause of the process, the disk has not had its chance yet.
+        let is_due = self.sync.map_or(late_us < SLOW_MS * 1000, |wait| wait.ticks > SLOW_TICKS);
+        let is_old = age_ms >= UNSYNCED_MS_MAX && (is_due || self.has_reported_unsynced);
         match (std::mem::replace(&mut self.has_reported_unsynced, is_old), is_old) {
             (false, true) => {
                 ringfort_net::cluster_event!(
@@ -153,7 +155,7 @@ impl Storage {
         let is_fsync = self.durability.is_fsync();
         self.disk_health.set_append_pending(self.is_append_late());
         self.disk_health.tick(ticks, late_us, is_fsync);
-        self.disk_health.report_unsynced(now.boot_us);
+        self.disk_health.report_unsynced(late_us, now.boot_us);
         DiskReport {
             lost_us: self.disk_health.lost_us(ticks, is_fsync && self.awaits_sync()),
             unsynced_since_us: self.disk_health.unsynced_since_us(),
@@ -181,6 +183,18 @@ mod tests {
         assert!(is_slow_after(&mut disk, COOLDOWN_TICKS - 1, true));
         disk.sync_started();
         assert!(!is_slow_after(&mut disk, 1, true));
+    }
+
+    #[test]
+    fn a_pause_of_the_process_is_not_reported_as_a_disk_that_hangs() {
+        let (mut disk, pause_us) = (DiskHealth::default(), 2000 * UNSYNCED_MS_MAX);
+        disk.written(1);
+        disk.sync_started();
+        for (ticks, late_us, is_reported) in [(1, pause_us, false), (1, 0, false), (SLOW_TICKS, 0, true)] {
+            disk.tick(ticks, late_us, true);
+            disk.report_unsynced(late_us, pause_us);
+            assert_eq!(disk.has_reported_unsynced, is_reported);
+        }
     }
 
     #[test]
