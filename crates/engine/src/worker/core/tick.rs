@@ -48,8 +48,8 @@ impl Core {
         true
     }
 
-    /// Whether this worker of a large cluster has only just started for the first time. All nodes may then be opening their links on a few shared cores.
-    /// Hurried elections would add to that work, and put the leaders in the wrong places.
+    /// Whether this worker of a large cluster has only just started for the first time. All nodes may then be opening their links
+    /// on a few shared cores. Hurried elections would add to that work, and put the leaders in the wrong places.
     fn is_starting(&self) -> bool {
         let nodes = self.cx.ports.map.as_ref().map_or(0, |map| map.nodes.len());
         !self.cx.options.has_run

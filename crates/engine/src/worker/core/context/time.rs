@@ -71,6 +71,10 @@ impl Time {
     }
 
     pub(crate) fn advance(&mut self, ticks: u64) {
+        debug_assert!(
+            self.ticks % IDLE_TICKS + ticks <= IDLE_TICKS,
+            "what is done at its multiples is not passed over"
+        );
         self.ticks += ticks;
     }
 
